@@ -39,7 +39,8 @@ impl RecentMinimum {
         self.previous_group_min.into_iter().chain(self.current_group_min).min()
     }
 
-    /// Returns the minimum once a whole group of samples has been collected, and zero before.
+    /// Returns the minimum once `SAMPLES_PER_GROUP` samples have been collected. Returns zero
+    /// until then.
     pub(super) fn confirmed_min_or_zero(self) -> Duration {
         self.previous_group_min.and(self.provisional_min()).unwrap_or_default()
     }

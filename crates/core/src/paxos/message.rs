@@ -18,7 +18,7 @@ use super::codec::command::format_of;
 use super::log_file::StoredEntry;
 use super::state_machine::Outcome;
 
-// The released names of renamed items.
+// Earlier releases exported these items under other names, which remain as aliases.
 #[doc(hidden)]
 pub use self::ForwardedRead as Question;
 #[doc(hidden)]
@@ -62,7 +62,8 @@ pub enum ToRelay {
         /// The leader that the sender can reach.
         leader: NodeId,
     },
-    /// Asks the leader to send its messages for `node` through the relay that forwards this one.
+    /// Asks the leader to send its messages for `node` through a relay: the node that has forwarded
+    /// this request.
     Route {
         /// The node that needs the relay.
         node: NodeId,
@@ -152,7 +153,8 @@ pub enum ToAcceptor {
         /// Repeated in the reply, to match it with this request.
         nonce: u64,
     },
-    /// Tells the acceptor to join this first epoch, unless it has already joined one.
+    /// Tells the acceptor to join the first epoch of a new cluster, unless it has already joined an
+    /// epoch.
     Form {
         /// The voting members.
         epoch: Epoch,
@@ -176,8 +178,9 @@ pub enum ToAcceptor {
         ballot: Ballot,
         /// The slot to accept the value in.
         slot: Slot,
-        /// The lowest slot that the leader does not know to be chosen. An acceptor that has been
-        /// offline relies on it to accept slots far above its own votes.
+        /// The lowest slot that the leader does not know to be chosen. An acceptor accepts only
+        /// slots within a window. After it was offline, this slot lets it accept slots far above
+        /// its own votes.
         first_unchosen: Slot,
         /// The only learner that counts the votes. The leader tells the other learners what is
         /// chosen. If absent, all learners count.
@@ -206,7 +209,7 @@ pub enum ToAcceptor {
         storage: StorageId,
         /// The last slot on disk.
         slot: Slot,
-        /// The format version in force at `slot`.
+        /// The format version that the cluster uses at `slot`.
         format: FormatVersion,
     },
     /// Reminds the acceptor of the promises and votes that the sender has received from it in this
@@ -220,8 +223,8 @@ pub enum ToAcceptor {
     },
 }
 
-/// Messages to an acceptor's pre-vote responder, which replies at once, even if the acceptor's disk
-/// is slow.
+/// Messages to an acceptor's pre-vote responder, which tracks whether a leader is alive. It replies
+/// at once, even if the acceptor's disk is slow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToPreVoteResponder {
     /// The leader is alive.
@@ -246,7 +249,7 @@ pub enum ToPreVoteResponder {
 pub struct JournalPressure {
     /// Whether the journal has reached `journal.max_bytes`.
     pub full: bool,
-    /// The voting learners that are far behind, or have not reported yet.
+    /// The learners of the epoch that are far behind, or have not reported yet.
     pub lagging: BTreeSet<LearnerId>,
 }
 
@@ -287,9 +290,9 @@ pub enum ToProposer {
         /// The acceptor has trimmed the slots through this one. They are all chosen.
         trimmed_slot: Slot,
         /// The slots of this page in which a vote for a manual ballot (`POST /accept`) has
-        /// overwritten a vote for a real leader, each with the highest ballot of such a leader. A
-        /// new leader needs these ballots to tell whether an earlier proposal to end the epoch (a
-        /// seal) can no longer be chosen.
+        /// overwritten a vote for a real leader. Each slot comes with the highest ballot of such a
+        /// leader. A new leader needs these ballots to tell whether an earlier proposal to end the
+        /// epoch can no longer be chosen.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b (PMS §2.2).
@@ -336,13 +339,14 @@ pub enum ToProposer {
         /// The leader's ballot.
         ballot: Ballot,
     },
-    /// Commands that a gateway wants to have chosen, or a command of a learner, such as the tick
-    /// that advances the time of leases.
+    /// Commands to be proposed. They come from a gateway, or from a learner, for example with a
+    /// clock reading that lets leases expire.
     Submit {
-        /// The first session of the gateway since its start, which identifies this run of the
-        /// gateway. If the session belongs to no gateway, the sender expects no reply.
+        /// Identifies the sending gateway process: this is its first session since it started. If
+        /// the session belongs to no gateway, the sender expects no reply.
         session: SessionId,
-        /// Numbers the messages of this run, so that a proposer takes each at most once.
+        /// The sequence number of this message since the sender started, so that a proposer handles
+        /// each message at most once.
         number: u64,
         /// The commands.
         commands: Vec<Submission>,
@@ -361,7 +365,8 @@ pub enum ToProposer {
         learner: LearnerId,
         /// The last delivered slot.
         slot: Slot,
-        /// The format version in force at `slot`. Learners of the first release do not send it.
+        /// The format version that the cluster uses at `slot`. Learners of the first release do not
+        /// send it.
         format: Option<FormatVersion>,
         /// The quota of the key-value store at `slot`. `None` before format version 7.
         quota: Option<Quota>,
@@ -414,8 +419,8 @@ pub enum Repair {
     Hash(Slot, u128),
     /// Asks for the values of the list from the first index through the second.
     FetchValues(Index, Index),
-    /// The reply to `FetchValues`, with an initial part of the requested values that the sender can
-    /// read.
+    /// The reply to `FetchValues`. It carries the first of the requested values, as far as the
+    /// sender can read them.
     Values {
         /// The first index that was asked for.
         from: Index,
@@ -425,7 +430,7 @@ pub enum Repair {
         /// between them.
         entries: Vec<StoredEntry>,
     },
-    /// The snapshot that the receiver of this message has sent is damaged.
+    /// Tells the sender of a snapshot that the snapshot has arrived damaged.
     BadSnapshot,
 }
 
@@ -440,7 +445,7 @@ pub struct Identity {
     pub storage: StorageId,
     /// The epoch that the acceptor has joined.
     pub epoch: Option<Epoch>,
-    /// Whether the epoch is in force. From then on, the cluster can never have another first epoch.
+    /// Whether the epoch has begun. From then on, the cluster can never have another first epoch.
     /// `true` without an `epoch` means that the acceptor has lost its votes, and asks to be
     /// readmitted.
     pub active: bool,
@@ -530,7 +535,7 @@ pub enum ToLearner {
         learner: LearnerId,
         /// The slots in order, without a gap, from the requested one on.
         entries: Vec<Accepted>,
-        /// The last slot that the sender has delivered.
+        /// The last slot that the sender has delivered and stored on disk, and so can supply.
         delivered_slot: Slot,
     },
     /// Another learner's state hash, to compare with the receiver's own.
@@ -551,16 +556,17 @@ pub enum ToLearner {
         nonce: u64,
         /// The last slot that the learner must have on disk.
         slot: Slot,
-        /// The reachable learners that the change removes. Before it replies, the receiver fetches
-        /// from them any values that it has lost. Older binaries ignore this field.
+        /// The reachable learners that the change removes. If the receiver has lost values to disk
+        /// damage, it fetches them from these learners before it replies. Older binaries ignore
+        /// this field.
         leaving: BTreeSet<LearnerId>,
     },
     /// Asks for the epoch that the learner is in.
     AskEpoch,
     /// The sender's current epoch, if it knows one. Only an epoch that has begun is sent.
     Epoch(Option<Epoch>),
-    /// Read requests that a gateway forwards. They are served by the learner's task in the daemon,
-    /// which has access to the values, and not by the core.
+    /// Read requests that a gateway forwards. `Learner` ignores them. The daemon's task that runs
+    /// the learner serves them, because it has access to the stored values.
     Questions {
         /// The gateway that asks.
         gateway: NodeId,
@@ -653,8 +659,8 @@ impl Message {
         };
         let has_succession = |epoch: &Epoch| epoch.succession.is_some();
         match self {
-            // An older binary would drop the epoch's record of the configuration file or its table
-            // of machines, and so compute a different digest for the epoch.
+            // The epoch contains a record of the configuration file, or a table of machines. An
+            // older binary would drop that part, and so compute a different digest for the epoch.
             Self::Acceptor(ToAcceptor::Begun { epoch })
             | Self::Proposer(
                 ToProposer::Epoch(Some(epoch))
@@ -682,7 +688,8 @@ impl Message {
                 FormatVersion::REPAIRS
             }
             Self::Proposer(ToProposer::Joins) => FormatVersion::RECORDS,
-            // An older binary would form a different cluster, without the restored data.
+            // This first epoch continues from a backup. An older binary would ignore that, and form
+            // a different cluster without the restored data.
             Self::Acceptor(ToAcceptor::Form { epoch }) if has_succession(epoch) => {
                 FormatVersion::SNAPSHOTS
             }
@@ -692,7 +699,8 @@ impl Message {
                 | ToLearner::Chosen(Accepted { batch, .. }),
             ) => batch.format(),
             Self::Proposer(ToProposer::Promise { accepted, .. }) => highest_format(accepted),
-            // A leader copies the commands into a batch, whether it can read them or not.
+            // The commands determine the version. A leader would copy them into a batch even if it
+            // could not read them.
             Self::Proposer(ToProposer::Submit { commands, .. }) => {
                 commands.iter().map(Submission::format).max().unwrap_or_default()
             }
@@ -730,7 +738,7 @@ pub struct SnapshotPart {
     pub offset: u64,
 }
 
-/// A request to read values from the list.
+/// A request to read from the replicated list of values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
     /// Whether the read must see every write that was confirmed before it began.
@@ -755,7 +763,7 @@ pub struct ForwardedRead {
 /// What a [`ForwardedRead`] reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
-    /// Values of the list.
+    /// Entries of the replicated list of values.
     Values(Reading),
     /// Entries of the key-value store.
     Keys {
@@ -834,8 +842,8 @@ pub enum ToGateway {
         /// One outcome for each command.
         notices: Vec<Notice>,
     },
-    /// The proposer returns commands that it never proposed. So this attempt certainly did not
-    /// apply them.
+    /// The proposer has refused these commands without proposing them. So this attempt certainly
+    /// did not apply them.
     Refused {
         /// The proposer that returns them.
         proposer: ProposerId,
@@ -846,8 +854,8 @@ pub enum ToGateway {
         /// The reason.
         reason: RejectReason,
     },
-    /// The proposer returns commands that it proposed before it stopped leading. They may still be
-    /// chosen.
+    /// The proposer has proposed these commands, but stopped leading before it saw them chosen.
+    /// They may still be chosen.
     Abandoned {
         /// The proposer that returns them.
         proposer: ProposerId,

@@ -55,7 +55,7 @@ pub mod state_machine;
 pub mod terms;
 mod window;
 
-// The released names of renamed items.
+// Earlier releases exported these modules under other names, which remain as aliases.
 #[doc(hidden)]
 pub use self::pre_vote as witness;
 #[doc(hidden)]

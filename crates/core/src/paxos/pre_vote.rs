@@ -13,7 +13,7 @@ use crate::types::{
     AcceptorId, Ballot, EpochId, Instant, Membership, NodeId, ProposerId, Relation,
 };
 
-// The released names of renamed items.
+// Earlier releases exported this item under another name, which remains as an alias.
 #[doc(hidden)]
 pub use self::PreVoteResponder as Witness;
 
@@ -44,28 +44,30 @@ pub struct Voter {
 /// not resigned. The one exception is the grace period after a start; see
 /// [`PreVoteResponder::new`].
 ///
-/// The host passes each message to [`PreVoteResponder::answer`], and each broken link to
+/// The caller passes each message to [`PreVoteResponder::answer`], and each broken link to
 /// [`PreVoteResponder::on_link_down`]. The responder has no timer, and stores nothing on disk.
 /// Safety never depends on its replies, only on promises.
 #[derive(Debug, Clone)]
 pub struct PreVoteResponder {
     /// The election timeout.
     timeout: Duration,
-    /// The end of the grace period after a start. Until then, the responder reports a leader if one
-    /// can exist, because a healthy leader may not have reached it yet.
+    /// The end of the grace period after a start. Until then, the responder claims that a leader is
+    /// alive if there can be one, because the heartbeats of a healthy leader may not have arrived
+    /// yet.
     assume_leader_until: Instant,
     /// The epoch in which the responder last replied.
     epoch: Option<EpochId>,
     promised: Option<Ballot>,
     /// The ballot and the arrival time of the last heartbeat that was not ignored.
     last_heartbeat: Option<(Ballot, Instant)>,
-    /// The highest ballot whose leader has resigned. Its late heartbeats are void.
+    /// The highest ballot whose leader has resigned. Late heartbeats with this ballot do not count.
     highest_resigned_ballot: Option<Ballot>,
 }
 
 impl PreVoteResponder {
     /// Creates the responder of an acceptor that has just started. For a grace period of one
-    /// `timeout`, it reports a leader, because a healthy leader may not have reached it yet.
+    /// `timeout`, it claims that a leader is alive, because the heartbeats of a healthy leader may
+    /// not have arrived yet.
     #[must_use]
     pub fn new(now: Instant, timeout: Duration) -> Self {
         Self {
@@ -89,8 +91,9 @@ impl PreVoteResponder {
     ) -> Option<Outbound> {
         let reply = |message| Some(Outbound::Proposer(ProposerId(from), message));
         let Some(membership) = &voter.membership else {
-            // If the sender is past the first epoch, this acceptor is a new member that has missed
-            // the start of its epoch. Otherwise the cluster is still being formed.
+            // This acceptor has no epoch. If the sender is past the first epoch, the acceptor is a
+            // new member that has missed the start of its epoch, so ask for it. Otherwise the
+            // cluster is still being formed.
             return epoch.filter(|it| it.number > 1).and_then(|_| reply(ToProposer::AskEpoch));
         };
         // A heartbeat or a pre-vote is valid only within one epoch. Whichever side is behind must
@@ -144,8 +147,9 @@ impl PreVoteResponder {
     /// Changes the election timeout. A leader whose last heartbeat was within the old timeout
     /// remains the leader.
     pub fn set_timeout(&mut self, now: Instant, timeout: Duration) {
-        // Restart the heartbeat's timer only for a shorter timeout. Otherwise repeated changes of
-        // the settings would keep a dead leader alive.
+        // If the timeout gets shorter, treat the last heartbeat as just received, so that a live
+        // leader does not expire at once. Do not do so otherwise, because repeated changes of the
+        // settings would keep a dead leader alive.
         if timeout < self.timeout
             && let Some((_, at)) = &mut self.last_heartbeat
             && now.since(*at) <= self.timeout
@@ -212,7 +216,8 @@ impl PreVoteResponder {
     /// period applies.
     ///
     /// A leader has the promises of a quorum, so at least one responder in every quorum knows its
-    /// ballot. But an epoch after the first has a leader before it has promises.
+    /// ballot. The exception is an epoch after the first, which has a leader before any promise is
+    /// made.
     fn may_have_other_leader_than(&self, asker: NodeId) -> bool {
         let is_later = self.epoch.is_some_and(|epoch| epoch.number > 1);
         let is_rival = |promised: Ballot| promised.proposer.node() != asker;

@@ -1,5 +1,5 @@
-//! What the host has told a learner about its surroundings: the configuration, the other nodes,
-//! and the state of the disk.
+//! The facts that the code which runs a learner has reported to it: the configuration, the other
+//! nodes, and the state of the disk.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub(super) struct Disk {
     pub(super) durable_slot: Slot,
     /// The slots through this one are deleted. A snapshot takes their place.
     pub(super) deleted_slot: Slot,
-    /// The values of the list through this index are deleted.
+    /// The values in the list are deleted up to and including this index.
     pub(super) deleted_index: Index,
     /// Which files are damaged, and which values are missing.
     pub(super) condition: Condition,
@@ -82,7 +82,8 @@ impl Disk {
         self.durable_slot = self.durable_slot.max(slot);
     }
 
-    /// Records a deletion, unless a later one is already recorded.
+    /// Records that the log is deleted through `slot`, and its values through `index`. Does nothing
+    /// if a later deletion is already recorded.
     pub(super) fn on_deleted(&mut self, slot: Slot, index: Index) {
         if (slot, index) > (self.deleted_slot, self.deleted_index) {
             self.deleted_slot = slot;

@@ -21,21 +21,25 @@ use super::ticks::LeaseTicks;
 /// precision with which the age of a revision is known.
 const SAMPLES_PER_RETENTION_TIME: u32 = 64;
 
-/// The minimum time between two compactions that are caused by the number of revisions.
+/// The minimum time between two compactions that are triggered because the history has more than
+/// `revisions_max` revisions.
 const REVISION_COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many steps of freeing memory the learner does at once. They take a few milliseconds at most.
+/// The memory of compacted history is freed in batches of this many steps. A step takes about as
+/// long as one lookup, so a batch takes a few milliseconds at most.
 const MEMORY_FREEING_STEPS_PER_BATCH: u64 = 2_048;
 
-/// How long the learner serves callers between two batches of [`MEMORY_FREEING_STEPS_PER_BATCH`].
+/// The pause between two batches of freeing the memory of compacted history. The learner serves
+/// callers during the pause.
 const PAUSE_BETWEEN_FREEING_BATCHES: Duration = Duration::from_millis(4);
 
-/// The age of the revisions, and when to work on the history next.
+/// Tracks the age of the key-value store's revisions. Decides when to propose a compaction, and
+/// when to free the memory of compacted history.
 #[derive(Debug, Default)]
 pub(super) struct HistoryCompactor {
     /// Samples of the newest revision, each with the time at which it was taken. Oldest first.
     revision_samples: VecDeque<(Instant, Revision)>,
-    /// The earliest time for the next proposal.
+    /// The earliest time at which to propose the next compaction.
     next_compaction_proposal_at: Instant,
     /// When to free memory next. `None` while there is nothing to free.
     free_memory_at: Option<Instant>,

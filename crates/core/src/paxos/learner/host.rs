@@ -1,5 +1,6 @@
-//! The calls with which the host changes a learner, apart from the event loop: options, the state
-//! of the disk, and snapshot transfers. [`Learner`] describes their order.
+//! The methods that change a learner outside its event loop. The code that runs the learner calls
+//! them to set options, to report the state of the disk, and to transfer snapshots. [`Learner`]
+//! describes their order.
 
 use std::time::Duration;
 
@@ -55,8 +56,9 @@ impl Learner {
         self.common.history.set_revisions_max(revisions);
     }
 
-    /// Reports whether any node runs paxosd 0.2.0 or older. Ticks for leases then never slow down,
-    /// because such a learner would take over during the longer wait.
+    /// Tells the learner whether any node runs paxosd 0.2.0 or older. If so, the learner never
+    /// lengthens the interval between its ticks (the clock readings that expire leases). An old
+    /// learner would take the longer interval for a failure, and take over the ticks.
     #[doc(hidden)]
     pub const fn set_beside_older(&mut self, is_beside_older: bool) {
         self.common.ticks.set_has_peers_with_older_binary(is_beside_older);
@@ -98,7 +100,8 @@ impl Learner {
         let Some(sender_last_slot) = entries.last().map(|entry| entry.slot) else { return };
         let accepted = |StoredEntry { slot, ballot, batch, .. }| Accepted { slot, ballot, batch };
         let entries = entries.into_iter().map(accepted).collect();
-        // These slots were delivered before, so they are as good as another learner's.
+        // This learner has delivered these slots before, so they are chosen. Handle them like
+        // entries that another learner has sent.
         let reply = EntriesReply { from: self.common.context.me(), entries, sender_last_slot };
         match &mut self.state {
             State::Member(member) => member.on_entries(&mut self.common, now, reply, out),
@@ -138,9 +141,9 @@ impl Learner {
         );
     }
 
-    /// Takes the keys out of the learner, so that they are never in memory beside the new ones.
-    /// Returns `None` if the learner has no state yet. Afterwards the learner is unusable until
-    /// [`Learner::finish_install`].
+    /// Begins to install a snapshot: takes the old key-value store out of the learner, so that it
+    /// is never in memory beside the new one. Returns `None` if the learner has no state yet.
+    /// Afterwards the learner is unusable until [`Learner::finish_install`].
     pub fn begin_install(&mut self) -> Option<Store> {
         match &mut self.state {
             State::Member(member) => Some(member.begin_install()),

@@ -1,4 +1,5 @@
-//! The values that a learner exchanges with its host: settings, inputs, effects and status.
+//! The types that a learner exchanges with the code that runs it: settings, inputs, effects and
+//! status.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,8 +29,9 @@ pub struct LearnerConfig {
     pub storage: StorageId,
     /// The acceptors to ask for the epoch. Ignored when the epoch is already known.
     pub acceptors: BTreeSet<AcceptorId>,
-    /// The number from which the learner counts the nonces of its quorum rounds. Draw it at random
-    /// at each start, so that a late reply from before the restart cannot match a new request.
+    /// The first nonce for the learner's queries to the acceptors for linearizable reads. Draw it
+    /// at random at each start, so that a late reply from before the restart cannot match a new
+    /// request.
     pub first_nonce: u64,
     /// Identifies the clock that this learner reads for leases. Draw it at random at each start,
     /// because readings from before a restart cannot be compared with new ones.
@@ -42,8 +44,8 @@ pub struct LearnerConfig {
 /// learners compare their states. They never affect safety.
 #[derive(Debug, Clone)]
 pub struct LearnerSettings {
-    /// For how many slots after the last delivered one the learner counts votes. Later slots are
-    /// fetched when their turn comes.
+    /// The learner counts votes for this many slots after the last delivered one. It ignores votes
+    /// for later slots, and fetches those slots when it reaches them.
     pub window_slots: u64,
     /// How long to wait for a missing slot before fetching it.
     pub gap: Duration,
@@ -58,11 +60,11 @@ pub struct LearnerSettings {
     /// How many values and key-value requests are delivered between two comparisons of the
     /// learners' state hashes. Used only before format version 8.
     pub checkpoint_indices: u64,
-    /// How many bytes to fetch from another learner without a pause. If more is missing, the
-    /// learner pauses between pages.
+    /// How many bytes of missing slots to fetch from another learner at full speed. If more is
+    /// missing, the learner pauses between its requests.
     pub prompt_bytes: usize,
-    /// How many bytes clients may write while this learner catches up. The acceptors must keep them
-    /// for this learner, and their journals have a limit.
+    /// How many bytes clients may write while this learner catches up. The acceptors must keep
+    /// those writes until this learner has them, and their journals have a size limit.
     pub kept_bytes_max: usize,
 }
 
@@ -117,7 +119,8 @@ pub enum Input {
 pub enum Effect {
     /// Send this message.
     Send(Outbound),
-    /// Read the clock for leases, and send the message that [`DueTick::read_at`] returns.
+    /// Read the monotonic clock that leases use, pass the reading to [`DueTick::read_at`], and send
+    /// the message that it returns.
     Tick(DueTick),
     /// Report this event.
     Event(Event),
@@ -131,7 +134,7 @@ pub enum Effect {
     Ready {
         /// The read to serve.
         token: ReadToken,
-        /// The last index of the list that the response may contain.
+        /// The highest index in the list of values that the response may contain.
         index: Index,
     },
     /// Read a page of entries from the log, and send it to another learner. See
@@ -185,34 +188,35 @@ pub struct LearnerStatus {
     pub epoch: Option<EpochId>,
     /// The last delivered slot.
     pub delivered_slot: Slot,
-    /// The highest delivered index.
+    /// The index of the last delivered value in the list.
     pub delivered_index: Index,
-    /// The lowest index that is not deleted.
+    /// The index of the oldest value in the list that is not deleted.
     pub oldest_index: Index,
     /// The highest slot that the learner knows of.
     pub highest_seen: Slot,
     /// The last slot that is synced to disk.
     pub durable_slot: Slot,
-    /// The hash of the list at `delivered_index`.
+    /// The hash of the list of values, up to and including `delivered_index`.
     pub state_hash: u128,
     /// The newest revision of the keys.
     pub keys_revision: Revision,
-    /// The hash of the keys at that revision.
+    /// The hash of the key-value store at `keys_revision`.
     pub keys_hash: u128,
     /// How full the key-value store is. `None` while the learner has no state yet.
     pub keys_usage: Option<Usage>,
-    /// See [`is_far_behind`](super::Learner::is_far_behind).
+    /// Whether the learner is unlikely to deliver the newest slot soon. See
+    /// [`is_far_behind`](super::Learner::is_far_behind).
     pub is_far_behind: bool,
-    /// Whether the learner's state differs from another learner's, or comes from a foreign backup.
-    /// Such a learner serves no reads.
+    /// Whether the learner's state differs from another learner's, or was restored from a backup
+    /// that the cluster did not begin with. Such a learner serves no reads.
     pub diverged: bool,
     /// The highest ballot that the learner has seen in a vote, a chosen value or a heartbeat.
     pub leader: Option<Ballot>,
     /// The number of linearizable reads that are waiting.
     pub reads_waiting: usize,
-    /// The format version in force.
+    /// The format version that the cluster uses as of `delivered_slot`.
     pub format: FormatVersion,
-    /// The [cluster id](crate::kv::Store::cluster_id) of the key-value store. `None` until a format
-    /// version with keys is in force.
+    /// The [cluster id](crate::kv::Store::cluster_id) of the key-value store. `None` until the
+    /// cluster uses a format version that supports keys.
     pub cluster_id: Option<u64>,
 }

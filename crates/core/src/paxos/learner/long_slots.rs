@@ -1,8 +1,8 @@
 //! Predicts which slots will take long to apply.
 //!
 //! A single request can visit a very large number of keys. The learner shares its thread with other
-//! roles, which must keep running, so the host needs a warning before such a slot is delivered. It
-//! then applies the slot on another thread.
+//! roles, which must keep running. So the task that runs the learner needs a warning before such a
+//! slot is delivered, and then applies the slot on another thread.
 
 use std::slice;
 
@@ -26,7 +26,7 @@ pub(super) fn highest_slot_if_slow_to_apply(
     } else {
         return None;
     };
-    // In a small store, no request takes long.
+    // A small store has no work budget, because no request on it takes long.
     let mut work_budget = log.store().work_budget()?;
     let is_short = |Accepted { batch, .. }: &Accepted| {
         batch.commands().map_while(Result::ok).all(|command| {

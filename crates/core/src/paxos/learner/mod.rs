@@ -73,7 +73,7 @@ pub use self::ticks::DueTick;
 pub use self::upload::{DiskEntries, EntriesSource};
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 
-// The released names of renamed items.
+// Earlier releases exported these items under other names, which remain as aliases.
 #[doc(hidden)]
 pub use self::RenewalResponder as Deputy;
 #[doc(hidden)]
@@ -162,7 +162,7 @@ impl Learner {
     /// no more inputs are waiting.
     ///
     /// # Panics
-    /// If the host reports a slot as durable or deleted that was not delivered.
+    /// If an input reports a slot as durable or deleted that was not delivered.
     pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
         let was_lagging = self.is_lagging();
         let Self { common, state } = self;
@@ -212,7 +212,8 @@ impl Learner {
     }
 
     /// Finishes an iteration of the event loop. Delivers the chosen slots that are next in order,
-    /// and notifies each gateway once. All reads that have arrived share one quorum round.
+    /// and notifies each gateway once. Also queries the acceptors, once for all new linearizable
+    /// reads.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         match &mut self.state {
             State::Member(member) => member.flush(&mut self.common, now, out),

@@ -11,13 +11,15 @@ use crate::paxos::message::{Notice, Outbound, ToGateway};
 use crate::types::planted::{Bug, planted};
 use crate::types::{LearnerId, NodeId};
 
-/// The maximum number of notices in one message. Each takes about 100 bytes.
+/// The maximum number of notices (outcomes of commands) in one message to a gateway. Each takes
+/// about 100 bytes.
 pub(super) const NOTICES_PER_MESSAGE_MAX: usize = 4096;
 
 /// The maximum size of the key-value results in one message. A single notice may exceed it.
 const RESULT_BYTES_PER_MESSAGE_MAX: usize = 1 << 20;
 
-/// Notices that are waiting to be sent, by gateway.
+/// The outcomes of commands that are waiting to be sent, grouped by the gateway that submitted
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Notices(BTreeMap<NodeId, Vec<Notice>>);
 
@@ -27,7 +29,7 @@ impl Notices {
         self.0.entry(gateway).or_default().push(notice);
     }
 
-    /// Sends the notices, unless they come from a state that may be wrong.
+    /// Sends the notices, unless `is_faulty` says that the learner's state may be wrong.
     pub(super) fn send_unless_faulty(self, me: LearnerId, is_faulty: bool, out: &mut Vec<Effect>) {
         if !is_faulty || planted(Bug::ConfirmInDispute) {
             self.send(me, out);

@@ -1,4 +1,5 @@
-//! The read-only calls of a learner. The host may make them in any state.
+//! The read-only methods of a learner. They may be called whether or not the learner knows its
+//! epoch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -87,7 +88,7 @@ impl Learner {
     }
 
     /// Whether the learner has every write that was confirmed before it started with an empty
-    /// directory. Until then, it must serve only linearizable reads.
+    /// directory. While this is `false`, the learner must refuse stale reads.
     #[must_use]
     pub const fn has_caught_up(&self) -> bool {
         self.common.reads.has_caught_up()
@@ -100,9 +101,12 @@ impl Learner {
         self.common.has_stored_catch_up()
     }
 
-    /// Whether the learner is unlikely to deliver the newest slot soon: more slots are missing than
-    /// it counts votes for, it is [paused](Self::pause) or [stranded](Self::is_stranded), or it is
-    /// in a transfer that takes seconds.
+    /// Whether the learner is unlikely to deliver the newest slot soon. That is the case if:
+    ///
+    /// - more than `window_slots` slots are missing,
+    /// - it is [paused](Self::pause) by a full disk,
+    /// - [no node supplies](Self::is_stranded) its next slot, or
+    /// - it is in a download that takes seconds.
     #[must_use]
     pub fn is_far_behind(&self) -> bool {
         match &self.state {
@@ -118,8 +122,9 @@ impl Learner {
         self.common.catch_up.has_no_source_for_slots()
     }
 
-    /// Returns what the sessions remember of the command with this request id. Call this when a
-    /// linearizable read is ready, and pass the result to [`Inquiry::of`](super::Inquiry::of).
+    /// Looks up the outcome of the command with this request id in the state machine's table of
+    /// sessions. Call this when a linearizable read is ready, and pass the result to
+    /// [`Inquiry::of`](super::Inquiry::of).
     #[must_use]
     pub fn look_up(&self, request: CommandId) -> Known {
         let Some(log) = self.log() else { return (Outcome::Unknown, None) };
@@ -137,8 +142,8 @@ impl Learner {
         long_slots::highest_slot_if_slow_to_apply(message, self.log()?)
     }
 
-    /// Creates a renewal responder that starts from this learner's state. Returns `None` if it
-    /// could confirm no renewal, for example because there are no leases.
+    /// Creates a responder that confirms lease renewals while this learner applies a slow slot.
+    /// Returns `None` if it could confirm no renewal, for example because there are no leases.
     #[must_use]
     pub fn deputy(&self) -> Option<RenewalResponder> {
         self.state.member()?.renewal_responder(&self.common.context)
@@ -188,18 +193,19 @@ impl Learner {
         self.state.member()?.uploads().held_slot(now)
     }
 
-    /// Whether to [decline](Self::put_off_arrived) the intact snapshot in `transfer`, because its
-    /// sender has lost values that the acceptors still have. The acceptors may have the last copy,
-    /// and would trim it once this learner reported the snapshot as durable.
+    /// Whether to [decline](Self::put_off_arrived) the intact snapshot in `transfer`, and fetch
+    /// from the acceptors instead. This is `true` if the sender has lost values that the acceptors
+    /// still have. They may have the last copy, and would trim it once this learner reported the
+    /// snapshot as durable.
     #[must_use]
     pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
         !self.common.catch_up.is_next_slot_trimmed(self.state.delivered_slot())
             && transfer.has_hole_after(self.state.delivered_index())
     }
 
-    /// Whether this learner certainly does not have the value at `index`. Only then may a request
-    /// for values get an empty reply, because such a reply allows this learner to be removed from
-    /// the cluster. A failed read is no proof that the value is gone.
+    /// Whether this learner certainly does not have the value at `index`. Send an empty reply to a
+    /// request for values only if this is `true`, because an empty reply allows this learner to be
+    /// removed from the cluster. A failed disk read does not prove that the value is gone.
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_value(&self, index: Index) -> bool {

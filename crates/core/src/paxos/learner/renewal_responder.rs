@@ -1,6 +1,6 @@
-//! Confirms lease renewals while the learner applies a long slot on another thread.
+//! Confirms lease renewals while the learner applies a slow slot on another thread.
 //!
-//! All learners apply the same slots, so all of them may be busy with the same long slot at once.
+//! All learners apply the same slots, so all of them may be busy with the same slow slot at once.
 //! Without a responder, no renewal would be confirmed during that time, and clients would give up
 //! leases that are still valid.
 
@@ -13,11 +13,11 @@ use crate::paxos::message::{Notice, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{EpochId, LearnerId, Membership, Relation};
 
-/// A renewal responder. It follows the chosen slots ahead of its learner, on a copy of the state
-/// that has the leases but not the keys.
+/// Confirms lease renewals while its learner is busy with a slow slot. The responder applies the
+/// chosen slots ahead of the learner, on a copy of the state that has the leases but not the keys.
 ///
 /// The responder confirms only renewals that the learner will confirm too. Their outcomes name the
-/// revision from before the long slot.
+/// revision from before the slow slot.
 ///
 /// Create one with [`Learner::deputy`](super::Learner::deputy). Call [`step`](Self::step) with each
 /// message for the learner, and [`flush`](Self::flush) when no more are waiting. The responder
@@ -26,6 +26,7 @@ use crate::types::{EpochId, LearnerId, Membership, Relation};
 pub struct RenewalResponder {
     me: LearnerId,
     membership: Membership,
+    /// The responder counts votes for this many slots after the last slot that it has applied.
     window_slots: u64,
     votes: Votes,
     /// The copy of the state. `None` once the responder has reached a slot that it cannot follow,
@@ -34,7 +35,7 @@ pub struct RenewalResponder {
 }
 
 impl RenewalResponder {
-    /// Creates a responder that starts with a copy of a member's `votes` and `log`.
+    /// Creates a responder that starts with copies of the learner's `votes` and `log`.
     pub(super) fn new(
         context: &Context,
         membership: &Membership,

@@ -18,8 +18,8 @@ use crate::paxos::standby::Rereads;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Index, Instant, LearnerId};
 
-/// Fetched values are passed to the log, which writes them as one value file, once they have
-/// reached this many bytes.
+/// The learner buffers fetched values until they reach this many bytes. It then passes them to the
+/// log, which writes them as one file.
 const FETCHED_VALUES_BUFFER_BYTES: usize = 16 << 20;
 
 /// The learner waits at most this many resend intervals for values, or for the log to store them.
@@ -31,13 +31,13 @@ const QUEUED_ACTIONS_MAX: usize = 256;
 /// An action that the task which runs the learner must carry out, so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairAction {
-    /// Read the values from the first index through the second, and send them to this learner in a
-    /// [`Repair::Values`].
+    /// Read the values from the first index through the second, and send them in a
+    /// [`Repair::Values`] to the learner with this id.
     SendValues(LearnerId, Index, Index),
     /// Pass these recovered values, or this notification, to the writer of the log files.
     Supply(Supply),
-    /// Check the memory and all files now, because another learner has received damaged bytes from
-    /// this one, or has a different state.
+    /// Check the memory and all files for damage now. Another learner has received damaged bytes
+    /// from this one, or has a different state.
     Scrub,
     /// A majority of the learners has a different state. Keep the files for the operator, and start
     /// again with an empty directory.
@@ -51,26 +51,28 @@ pub(super) struct Repairs {
     actions: Vec<RepairAction>,
     /// Whether [`Supply::CaughtUp`] has been queued.
     has_reported_caught_up: bool,
-    /// When to read the quarantined files again. `None` unless there are such files, and the log is
-    /// missing something that they might contain.
+    /// When to read the damaged files in quarantine again. `None` unless there are such files, and
+    /// the log is missing something that they might contain.
     quarantine_rereads: Option<Rereads>,
     /// The last request for values. Cleared when its reply arrives with values.
     pending_request: Option<ValuesRequest>,
     /// The earliest time for the next request.
     next_request_at: Instant,
-    /// A message that begins to arrive by this time may be the reply to the last request.
+    /// The end of the wait for the last request. A message that begins to arrive by this time may
+    /// be the reply, so the request is not repeated while it arrives.
     reply_expected_until: Instant,
     /// The timeout for a reply, in resend intervals. Each request raises it, and each timely reply
     /// lowers it.
     timeout_resend_intervals: u32,
-    /// The position in the round-robin over all pairs of a learner and a range of lost values.
+    /// Selects which learner to ask next for which range of lost values. It counts through all such
+    /// pairs in a round-robin.
     round_robin_position: usize,
     /// Fetched values that were not passed to the log yet.
     fetched_values: Vec<StoredEntry>,
     /// The index through which each other learner has deleted its values.
     deleted_index_by_learner: BTreeMap<LearnerId, Index>,
-    /// Each learner that has replied that it does not have a range of lost values, with the first
-    /// index of that range.
+    /// The learners that cannot supply a range of lost values, according to their replies. Each is
+    /// paired with the first index of that range.
     learners_lacking_hole: BTreeSet<(LearnerId, Index)>,
 }
 
@@ -98,8 +100,8 @@ impl Repairs {
         self.actions.truncate(QUEUED_ACTIONS_MAX);
     }
 
-    /// Notifies the log's writer that the log now has every write that was confirmed before the log
-    /// was opened. Only the first call has an effect.
+    /// Tells the writer of the log files that the learner has caught up: the log has every write
+    /// that was confirmed before this start. Only the first call has an effect.
     pub(super) fn on_caught_up(&mut self) {
         if !std::mem::replace(&mut self.has_reported_caught_up, true) {
             self.actions.push(RepairAction::Supply(Supply::CaughtUp));
@@ -108,8 +110,8 @@ impl Repairs {
 
     /// Whether `learner` may have values that this learner has lost.
     pub(super) fn may_need_values_from(&self, condition: &Condition, learner: LearnerId) -> bool {
-        // The values in a damaged log file are listed as lost only once the file is repaired, so
-        // assume already that some are.
+        // A damaged log file reports its lost values only after its repair. Until then, assume that
+        // it has lost some.
         let has_damaged_log = condition.damaged.iter().any(|file| matches!(file, FileId::Log(_)));
         let may_fill = |hole: &RangeInclusive<Index>| {
             !self.learners_lacking_hole.contains(&(learner, *hole.start()))
@@ -127,7 +129,8 @@ impl Repairs {
         self.learners_lacking_hole
             .retain(|(_, first)| holes.iter().any(|hole| hole.start() == first));
         if self.pending_request.is_none() && before != holes {
-            // The log has stored the last values, or found new damage. There is no need to wait.
+            // The holes have changed: the log has stored the fetched values, or found new damage.
+            // So the next request need not wait.
             self.next_request_at = Instant::default();
         }
     }
@@ -156,11 +159,13 @@ impl Repairs {
         if now < self.next_request_at {
             return;
         }
-        // If the last learner stopped replying in the middle of a hole, keep what it has sent.
+        // The learner that was asked last may have stopped replying halfway. Keep the values that
+        // it has sent so far.
         self.pass_fetched_values_to_log();
         let holes = &condition.holes;
         let learners = &context.peers.learners;
-        // Without `needs_others`, the log may still fill its holes from its own files.
+        // Ask other learners only if `needs_others` is set. Until then, the log may still recover
+        // the lost values from its own files.
         if holes.is_empty() || learners.is_empty() || !condition.needs_others {
             return;
         }
@@ -206,7 +211,8 @@ impl Repairs {
             self.send_request(now, resend, ValuesRequest { first: reached.next(), ..request }, out);
         } else {
             self.pass_fetched_values_to_log();
-            // The hole remains until the log has stored the values. Do not fetch them again.
+            // The log reports these values as lost until it has stored them. Wait for that, so that
+            // they are not fetched again.
             self.next_request_at = now + resend * TIMEOUT_RESEND_INTERVALS_MAX;
         }
     }
@@ -261,6 +267,7 @@ impl Repairs {
         );
     }
 
+    /// Queues an action that hands the buffered values to the writer of the log files.
     fn pass_fetched_values_to_log(&mut self) {
         if !self.fetched_values.is_empty() {
             self.actions.push(RepairAction::Supply(Supply::Values(std::mem::take(

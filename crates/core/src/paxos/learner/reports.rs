@@ -20,7 +20,8 @@ use crate::types::{Ballot, Epoch, Instant, LearnerId, ProposerId, Slot};
 /// Without progress, the reports are repeated after this many report intervals.
 const REPORT_INTERVALS_PER_REPEAT: u32 = 10;
 
-/// The timer for the reports, and for the other periodic work that is done with them.
+/// The timer for the progress reports to acceptors and proposers. The learner's other periodic work
+/// runs on the same timer.
 #[derive(Debug)]
 pub(super) struct ReportTimer {
     due_at: Instant,
@@ -59,8 +60,8 @@ pub(super) struct Reports {
     intervals_until_repeat: u32,
     /// The slot in the last report to the acceptors.
     last_reported_durable: Slot,
-    /// The slot in the last report to the proposers, and the leader at that time. `None` if some
-    /// proposer may not have had a report.
+    /// The delivered slot that was last reported to the proposers, and the leader's ballot at that
+    /// time. `None` if some proposer may not have received a report yet.
     last_reported_delivered: Option<(Slot, Option<Ballot>)>,
     /// The newest `AwaitStored` request of each proposer that has no reply yet.
     awaited_slots: BTreeMap<ProposerId, AwaitedSlot>,
@@ -95,7 +96,7 @@ impl Reports {
         self.intervals_until_repeat = 1;
     }
 
-    /// Schedules a report to the proposers, because there may be a new one.
+    /// Schedules a report to the proposers, because the changed peers may include a new proposer.
     pub(super) const fn on_peers(&mut self) {
         self.last_reported_delivered = None;
     }
@@ -107,8 +108,9 @@ impl Reports {
         self.last_reported_delivered = None;
     }
 
-    /// Reports `safe_slot` to the acceptors and the delivered slot to the proposers, if there is
-    /// news for them or a repeat is due. Call this once per report interval.
+    /// Reports `safe_slot` as durable to the acceptors, and the delivered slot to the proposers. A
+    /// report is sent only if it has changed, or if its periodic repeat is due. Call this once per
+    /// report interval.
     pub(super) fn send(
         &mut self,
         context: &Context,
@@ -154,8 +156,9 @@ impl Reports {
         self.awaited_slots.insert(leader, AwaitedSlot { nonce, slot, leaving_learners });
     }
 
-    /// Replies to the leaders that are waiting for `safe_slot` or an earlier slot. A reply is held
-    /// back while a leaving learner may have the last copy of values that this one has lost.
+    /// Tells each waiting leader that its slot is durable, if that slot is at most `safe_slot`. The
+    /// reply is delayed while this learner still needs lost values from a learner that the leader
+    /// is about to remove.
     pub(super) fn send_stored_replies(
         &mut self,
         context: &Context,

@@ -23,7 +23,8 @@ struct Proposal {
     /// The digest in the first vote. All votes that are counted have this digest.
     digest: Option<BatchDigest>,
     votes: Tally,
-    /// The proposed value, if it has arrived. Its digest is checked only when it is taken.
+    /// The proposed value, if it has arrived. `take_chosen` checks it against the digest of the
+    /// votes.
     batch: Option<Batch>,
     /// Whether the leader has reported that it has counted a quorum.
     is_chosen: bool,
@@ -137,8 +138,9 @@ impl Votes {
         );
     }
 
-    /// Accounts for a new value of this many `bytes`. Above [`UNDELIVERED_VALUES_BYTES_MAX`], drops
-    /// the highest slots, because they are delivered last. The lowest slot is always kept.
+    /// Adds `bytes` to the total size of the stored values. If the total exceeds
+    /// [`UNDELIVERED_VALUES_BYTES_MAX`], drops the highest slots, because they are delivered last.
+    /// The lowest slot is always kept.
     fn add_bytes_and_evict(&mut self, bytes: usize) {
         self.stored_value_bytes += bytes;
         while self.stored_value_bytes > UNDELIVERED_VALUES_BYTES_MAX && self.slots.len() > 1 {

@@ -22,19 +22,22 @@ use crate::types::{
 
 use super::Effect;
 
-/// How long after its last tick a learner proposes the next one.
+/// The interval between two ticks of the same learner. A tick is a clock reading that is written to
+/// the log, so that leases expire.
 const TICK_PERIOD: Duration = Duration::from_millis(200);
 
-/// The wait for the next tick is normally this much longer while no lease is about to begin or to
-/// expire (the leases are *quiet*). No time is lost, because a single tick can advance the leases'
-/// clock by the entire wait.
+/// Extra time between two ticks (clock readings) while no lease is about to begin or to expire. The
+/// leases are then called *quiet*. They still expire on time, because a single tick can advance
+/// their clock by the entire wait.
 const EXTRA_WAIT_WHILE_LEASES_QUIET: Duration = Duration::from_millis(600);
 
-/// The minimum time for which the other learners wait for a tick before they take over. Each adds a
-/// random delay of up to [`TAKEOVER_JITTER_MS`], so that one of them is first.
+/// If no tick (clock reading) is applied for this long, another learner takes over proposing the
+/// ticks. Each learner adds a random delay of up to [`TAKEOVER_JITTER_MS`], so that one of them is
+/// first.
 const TICK_TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The maximum random delay before a takeover, in milliseconds.
+/// The maximum random delay before a learner takes over proposing the clock readings, in
+/// milliseconds.
 const TAKEOVER_JITTER_MS: u64 = 200;
 
 /// A tick (a clock reading that lets leases expire) that is ready to be sent. The learner reads no
@@ -45,9 +48,10 @@ pub struct DueTick {
     learner: NodeId,
     /// The sequence number of the command in this learner's session.
     sequence_number: u64,
-    /// How many ticks the log has applied so far. This tick is ignored if another one is applied
-    /// before it.
+    /// How many ticks the log had applied when this one was created. The state machine ignores this
+    /// tick if another tick is applied first.
     preceding_tick_count: u64,
+    /// The random number that identifies the clock of the proposing learner.
     clock_id: u64,
 }
 
@@ -78,7 +82,8 @@ fn submit_message(
     number: u64,
     request: &Request,
 ) -> Outbound {
-    // No gateway owns such a session, so the leader sends no reply.
+    // The session is derived from the clock's id. No gateway owns such a session, so the leader
+    // sends no reply.
     let session = SessionId::by_hand(u128::from(clock) << 64);
     let id = CommandId { session, sequence: Sequence(number) };
     let operation = Operation::Keys { request: request.to_bytes() };
@@ -87,13 +92,15 @@ fn submit_message(
     Outbound::Proposer(leader, ToProposer::Submit { session, number, commands })
 }
 
-/// Decides when this learner proposes a tick.
+/// Decides when this learner proposes a tick: a clock reading that is written to the log, so that
+/// leases expire.
 #[derive(Debug)]
 pub(super) struct LeaseTicks {
     /// The random number that identifies this learner's clock in the log.
     clock_id: u64,
     rng: ChaCha8Rng,
-    /// How many commands this learner has proposed: ticks and compactions.
+    /// How many commands this learner has proposed, both clock readings (ticks) and compactions.
+    /// This is also the sequence number of the last one.
     proposed_command_count: u64,
     /// When this learner last proposed a tick.
     last_tick_proposed_at: Instant,
@@ -106,13 +113,15 @@ pub(super) struct LeaseTicks {
     /// How many ticks this learner has proposed since the log last applied one.
     proposals_since_applied_tick: u32,
     /// Whether some learner may run an older binary, which does not know
-    /// [`EXTRA_WAIT_WHILE_LEASES_QUIET`]. It would take over during the longer wait, and the time
-    /// since the last tick would be lost.
+    /// [`EXTRA_WAIT_WHILE_LEASES_QUIET`]. If so, the wait is never extended. That learner would
+    /// take over the ticks during the longer wait, and the time since the last tick would not count
+    /// for the leases.
     has_peers_with_older_binary: bool,
 }
 
 impl LeaseTicks {
-    /// `clock` is a random number that was drawn at this start.
+    /// Creates the state of a learner that has proposed nothing yet. `clock` identifies its clock,
+    /// and must be drawn at random at each start.
     pub(super) fn new(clock: u64, now: Instant) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(clock);
         Self {
@@ -154,9 +163,10 @@ impl LeaseTicks {
         };
         if needs_schedule || self.has_extended_wait && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock_id);
-            // After a retry, the applied tick may be an earlier attempt, with a reading from before
-            // `last_tick_proposed_at`. An extended wait could then exceed the time that one tick
-            // may add, and the rest would be lost.
+            // Do not extend the wait after a retry. The applied tick may be an earlier attempt,
+            // with a reading from before `last_tick_proposed_at`. The next reading could then be
+            // further ahead than one tick may advance the leases' clock, and the excess would be
+            // lost.
             let was_repeated =
                 std::mem::take(&mut self.proposals_since_applied_tick) > 1 && is_mine;
             self.applied_ticks_seen = keys.ticks();
@@ -178,7 +188,8 @@ impl LeaseTicks {
         self.next_tick_at.is_some_and(|due| now >= due)
     }
 
-    /// Proposes the tick that is due to `leader`. Without a leader, only schedules a retry.
+    /// Proposes the next clock reading (tick) to `leader`. Without a leader, only schedules a
+    /// retry.
     pub(super) fn propose_tick_to(
         &mut self,
         now: Instant,
@@ -199,8 +210,8 @@ impl LeaseTicks {
         }
     }
 
-    /// Returns the message that submits a request other than a tick. Such requests share the
-    /// session and the sequence numbers of the ticks.
+    /// Returns the message that submits another request of this learner, such as a compaction. It
+    /// uses the same session and sequence numbers as the learner's clock readings (ticks).
     pub(super) fn next_submit_message(
         &mut self,
         me: LearnerId,

@@ -2,16 +2,18 @@
 //! applied, pending or unknown.
 //!
 //! "Not applied" is final, and the caller may then safely repeat the write. So a learner reports it
-//! only if it is certain. The sessions remember recent outcomes. For older commands the host
-//! searches the log, but finding nothing is no proof once part of the log is deleted.
+//! only if it is certain. The state machine's table of sessions remembers recent outcomes. For
+//! older commands the log is searched, but finding nothing is no proof once part of the log is
+//! deleted.
 
 use crate::paxos::log_file::FoundCommand;
 use crate::paxos::state_machine::Outcome;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, CommandId, Slot};
 
-/// What the sessions remember of a command. If the command is pending and its gateway has
-/// restarted, the second element is the id with which the command can be cancelled.
+/// The outcome of a command according to the state machine's table of sessions. If the command is
+/// pending and its gateway has restarted, the second element is the id with which the command can
+/// be cancelled.
 pub type Known = (Outcome, Option<CommandId>);
 
 /// A learner's conclusion about a command.
@@ -26,12 +28,12 @@ pub struct Verdict {
     pub cancel: Option<CommandId>,
 }
 
-/// What can be concluded about a command from the sessions alone.
+/// What can be concluded about a command from the table of sessions, without searching the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inquiry {
     /// The learner has no record of the command's session.
     NotFound,
-    /// The sessions settle the outcome.
+    /// The table of sessions has the outcome, so no search is needed.
     Decided(Verdict),
     /// The caller must search the log for the command.
     NeedsSearch(Undecided),
@@ -40,8 +42,8 @@ pub enum Inquiry {
 /// A command whose verdict depends on a search of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Undecided {
-    /// The id to cancel, if the command is pending. `None` if the sessions have forgotten its
-    /// outcome.
+    /// The id with which to cancel the command, if it is pending. `None` if the table of sessions
+    /// no longer has its outcome.
     id_to_cancel: Option<CommandId>,
 }
 
@@ -74,11 +76,13 @@ impl Undecided {
         }
         let is_log_complete = deleted == Slot::ZERO || planted(Bug::DenyDeleted);
         match self.id_to_cancel {
-            // The sessions refuse a forgotten command, so it cannot be applied later.
+            // The command is not in the log, and it cannot be applied later: the state machine
+            // refuses a command whose outcome it has already forgotten.
             None if is_log_complete => Verdict::of(Outcome::NotApplied),
-            // Cancel the command only if the search has covered the entire log, or if the command's
-            // session is its gateway's first. Otherwise it may have been applied in an earlier
-            // session that is evicted by now, which a cancellation would not notice.
+            // Cancel the command only if it cannot have been applied unnoticed. That holds if the
+            // search has covered the entire log, or if the command's session is the first of its
+            // gateway. Otherwise it may have been applied in an earlier session that has been
+            // evicted since.
             Some(target) if is_log_complete || target.session == target.session.life() => {
                 Verdict { cancel: Some(target), ..Verdict::of(Outcome::Pending) }
             }

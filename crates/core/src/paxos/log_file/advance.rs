@@ -1,9 +1,10 @@
-//! The background job that moves the start of the log to a later cut.
+//! The background job that deletes old slots, by moving the start of the log to a later snapshot
+//! point (a cut).
 //!
-//! The list and the keys share one log. Old writes of keys are redundant, because the snapshot at a
-//! cut has their result, but the values of the list must stay. So this job copies the values before
-//! the cut into value files and replaces the file `start`. The old segments can then be deleted. No
-//! new checkpoint is needed.
+//! The list of values and the key-value store share one log. Old writes of keys are redundant,
+//! because the snapshot at a cut has their result, but the values of the list must stay. So this
+//! job copies the values before the cut into value files and replaces the file `start`. The old
+//! segments can then be deleted. No new checkpoint is needed.
 
 use std::collections::VecDeque;
 
@@ -14,41 +15,46 @@ use crate::paxos::journal::{JournalError, Position, Storage, StorageError};
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{FormatVersion, Slot};
 
-/// A value file that is smaller than the segment size divided by this number is rewritten together
-/// with the next values. Otherwise a few values among many keys would need many small files.
+/// A value file counts as small if it is below the segment size divided by this number. If the last
+/// file is small, it is merged with the next values. Otherwise a log with few values among many key
+/// writes would produce many small files.
 const SMALL_FILE_SEGMENT_DIVISOR: u64 = 4;
 
-/// A move of the log's start that is in progress.
+/// A running job that copies the list's values out of the oldest segments, so that the log can
+/// begin at a later snapshot.
 #[derive(Debug)]
 pub(super) struct StartMove {
-    /// The cut at which the log will begin.
+    /// The snapshot point at which the log will begin after this job.
     cut: Cut,
     /// The existing value files that stay. The last step adds the new files.
     value_files: Vec<ValueFile>,
     /// The ranges of the log that are still to be copied: the mark at which each range begins, and
     /// the slot before which it ends.
     ranges_to_copy: VecDeque<(Mark, Slot)>,
+    /// Writes the copied values into new value files.
     packer: Packer,
     /// Verifies that no value is missing from the copy, before the originals are deleted.
     completeness_check: ListCheck,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns whether old slots are deleted by a [`StartMove`]. That needs format version 7,
-    /// because older binaries cannot read value files.
+    /// Returns whether the list's values may be copied into value files, so that their old slots
+    /// can be deleted. That needs format version 7, because older binaries cannot read value files.
     pub(super) fn can_use_value_files(&self) -> bool {
         self.format >= FormatVersion::VOLUMES
     }
 
-    /// Returns whether deleting the slots before `cut` is likely to free space: the log may have
-    /// writes of keys, or those slots have no values. A log with only values would just be copied.
+    /// Returns whether deleting the slots before the snapshot point `cut` is likely to free space.
+    /// That is the case if the log may have writes of keys, or if those slots added no values.
+    /// Otherwise the values would only be copied into other files.
     pub(super) fn would_moving_start_free_space(&self, cut: Cut) -> bool {
         self.last_kv_request_slot > self.cuts.deleted().slot
             || self.cuts.has_no_values_before(cut, &self.gaps)
     }
 
-    /// Returns the next move of the log's start, if one is due. `here` is the end of the log.
-    /// Unless `may_copy` is set, only a move that copies no values is planned.
+    /// Plans a job that deletes old slots and makes the log begin at a later snapshot, if one is
+    /// due. `here` is the end of the log. Unless `may_copy` is set, only a job that copies no
+    /// values is planned.
     pub(super) fn plan_start_move(
         &self,
         here: Cut,
@@ -64,8 +70,8 @@ impl<S: Storage> LogFile<S> {
         let segment_bytes = self.journal.segment_bytes();
         let volumes = self.cuts.value_files_to_keep(here, segment_bytes, &self.gaps, retention);
         let volumes = self.without_unfillable_hole(volumes, retention);
-        // Never move past the checkpoint. A crash can leave a snapshot whose checkpoint was not
-        // written, and a restart then replays from the older checkpoint.
+        // The log must never begin after the checkpoint. A crash can leave a snapshot whose
+        // checkpoint was not written, and a restart then replays from the older checkpoint.
         let last_allowed = self
             .protected_after_slot
             .map_or(self.checkpoint_slot, |slot| slot.min(self.checkpoint_slot));
@@ -92,9 +98,10 @@ impl<S: Storage> LogFile<S> {
                 && (may_copy && !self.repairs.has_damaged_segment_or_value_file()
                     || self.cuts.has_no_values_before(**cut, &self.gaps))
         };
-        // Prefer the newest eligible cut for which a copy of the values fits on the disk. If no
-        // copy fits, take the oldest cut. A long list is thus copied in several jobs, and each job
-        // frees the segments that it has copied.
+        // Choose the snapshot point at which the log will begin. Prefer the newest eligible one for
+        // which a copy of the values fits on the disk. If no copy fits, take the oldest. Many
+        // values are thus copied in several jobs, and each job frees the segments that it has
+        // copied.
         let fits = |cut: &&Cut| {
             self.has_space_to_copy_segments(self.segments_with_values(old_start, **cut).len())
         };
@@ -129,8 +136,8 @@ impl<S: Storage> LogFile<S> {
         })
     }
 
-    /// Returns one range for each segment between the two cuts that may have values: the mark at
-    /// which the range begins, and the slot before which it ends.
+    /// Returns the ranges of slots between `after` and `through` that may have values, one for each
+    /// segment. A range is the disk position at which it begins, and the slot before which it ends.
     pub(super) fn segments_with_values(&self, after: Cut, through: Cut) -> Vec<(Mark, Slot)> {
         let firsts = self.journal.segments().iter().filter_map(|(generation, info)| {
             let (slot, index) = first_entry(info)?;
@@ -159,7 +166,8 @@ impl StartMove {
         reader: &impl LogReader,
     ) -> Result<bool, StorageError> {
         let Some((mark, end)) = self.ranges_to_copy.pop_front() else {
-            // The new start lets the old segments be deleted, so the copy must be complete.
+            // Check that every value was copied. Once the file `start` is replaced, the old
+            // segments may be deleted.
             if !self.completeness_check.ends_at(self.cut.index) {
                 let reason = format!("the log lacks values through index {}", self.cut.index);
                 let position = Position { generation: self.cut.segment(), offset: 0 };

@@ -21,17 +21,19 @@ use crate::paxos::journal::{Generation, Storage, StorageError};
 #[derive(Debug)]
 pub struct BackgroundJob(pub(super) Work);
 
+/// The kinds of background job, each with its state.
 #[derive(Debug)]
 pub(super) enum Work {
     /// Writes a checkpoint.
     Save(Box<Saving>),
-    /// Moves the start of the log to a later cut.
+    /// Deletes old slots, by making the log begin at a later snapshot. The list's values are copied
+    /// into value files first.
     StartMove(Box<StartMove>),
     /// Deletes the snapshots and value files that are no longer needed.
     DeleteUnneeded(NeededFiles),
-    /// Replaces damaged files, or fills holes in the list.
+    /// Replaces damaged files, or restores lost values of the list.
     ValueRepair(Box<ValueRepair>),
-    /// Rewrites the damaged file `start`.
+    /// Rewrites the damaged file `start`, which records where the log begins.
     RewriteStart(LogStart),
     /// Deletes all quarantined files, at the end of a repair.
     DeleteAllQuarantined,
@@ -55,6 +57,7 @@ pub(super) enum CopyState {
 /// The snapshots and value files that a log still needs. All others can be deleted.
 #[derive(Debug)]
 pub(super) struct NeededFiles {
+    /// Identifies the snapshots to keep.
     cuts: Vec<Cut>,
     /// The numbers of the value files, in ascending order.
     value_file_numbers: Vec<u64>,
@@ -79,14 +82,14 @@ impl<S: Storage> LogFile<S> {
         Some(BackgroundJob(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
     }
 
-    /// Returns the next due job that needs no checkpoint: a deletion, a repair, or a move of the
-    /// log's start.
+    /// Returns the next due job that needs no checkpoint: deleting files, repairing damage, or
+    /// making the log begin at a later snapshot.
     ///
     /// The job may delete files, so pass the current [`LogFile::start`] to all readers before you
     /// run it.
     pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<BackgroundJob> {
-        // A pending restore has written value files that the log does not list yet. A cleanup job
-        // would delete them as unreferenced.
+        // Another learner's snapshot is being installed, and its value files are not listed in the
+        // log yet. A cleanup job would delete them as unreferenced.
         if self.value_files_for_restore.is_some() {
             return None;
         }
@@ -152,7 +155,7 @@ impl<S: Storage> LogFile<S> {
         self.needs_cleanup = true;
     }
 
-    /// If the directory may have unneeded files, returns the files to keep, and clears that flag.
+    /// If `needs_cleanup` is set, clears it and returns the files that the cleanup must keep.
     pub(super) fn take_due_cleanup(&mut self) -> Option<NeededFiles> {
         std::mem::take(&mut self.needs_cleanup).then(|| {
             let mut volumes: Vec<u64> = self.start().volumes.iter().map(|it| it.number).collect();

@@ -25,7 +25,8 @@ use crate::paxos::state_machine::StateMachine;
 use crate::types::xxh3::Hash128;
 use crate::types::{Epoch, Index, Slot, StorageId};
 
-/// The Protobuf field number of a piece of the key-value store.
+/// The Protobuf field number under which a checkpoint stores each chunk (piece) of the key-value
+/// store.
 const PIECE_FIELD: u32 = 6;
 
 /// The length of the digest at the end, which covers all fields before it.
@@ -38,16 +39,18 @@ const DIGEST_PREFIX: [u8; 2] = [7 << 3 | 2, 16];
 /// Encodes a checkpoint incrementally. Each item of the iterator is the next chunk of its bytes.
 #[derive(Debug)]
 pub(super) struct Encoder {
-    /// The encoded head, until the iterator has returned it.
+    /// The encoded first part of the checkpoint, with everything except the keys. `None` after the
+    /// iterator has returned it.
     head: Option<Vec<u8>>,
+    /// The remaining chunks of the key-value store. `None` if there is no store to encode.
     keys: Option<kv::Pieces>,
     /// The digest of the bytes so far. `None` after the iterator has returned the digest.
     digest: Option<Digest>,
 }
 
 impl Encoder {
-    /// Creates an encoder for a snapshot that belongs to no directory: its storage identity is nil,
-    /// and it names no deleted slots or value files.
+    /// Creates an encoder for a snapshot that is not tied to a data directory. Its storage identity
+    /// is nil, and it names no deleted slots or value files.
     pub(super) fn without_directory(epoch: &Epoch, log: &Snapshot) -> Self {
         let mut summary = BytesMut::new();
         Record::Summary(Summary::Learner {
@@ -95,8 +98,8 @@ impl Iterator for Encoder {
     }
 }
 
-/// Encodes a snapshot of the state `log` that belongs to no directory, and returns its bytes in
-/// chunks.
+/// Encodes a snapshot of the state `log`, and returns its bytes in chunks. The snapshot is not tied
+/// to any data directory.
 pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
     Encoder::without_directory(epoch, log)
 }
@@ -123,14 +126,14 @@ impl fmt::Debug for Digest {
 pub struct Unreadable;
 
 /// One decoded Protobuf field of a checkpoint. Decoding is most of the work of loading a
-/// checkpoint, and each field decodes independently, so a host can use several threads.
+/// checkpoint, and each field decodes independently, so the caller can use several threads.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Field(FieldContent);
 
 #[derive(Debug)]
 enum FieldContent {
-    /// A field of the head, still encoded.
+    /// A field with other data than keys, still encoded.
     Head(Bytes),
     /// A decoded piece of the key-value store.
     Keys(Piece),
@@ -138,6 +141,7 @@ enum FieldContent {
 
 /// The kind and size of a field, according to its Protobuf tag and length prefix.
 struct FieldLayout {
+    /// Whether the field holds a chunk of the key-value store.
     is_store_piece: bool,
     /// The offset in the field at which its contents begin.
     contents_offset: usize,
@@ -204,8 +208,9 @@ pub struct Decoder {
     /// The bytes that are not decoded yet: an incomplete field, and the last 16 bytes, which may be
     /// the digest.
     buffer: BytesMut,
-    /// The encoded fields of the head, which are decoded at the end.
+    /// The encoded fields with everything except the keys. They are decoded at the end.
     head: Vec<u8>,
+    /// The key-value store as far as it is decoded. `None` before its first chunk.
     keys: Option<Restoring>,
     skips_keys: bool,
     skips_digest: bool,
@@ -323,8 +328,8 @@ pub struct Checkpoint {
     pub(super) storage: StorageId,
     pub(in crate::paxos) epoch: Epoch,
     pub(in crate::paxos) log: StateMachine,
-    /// Where the log began when the checkpoint was written. Only the slot and the index of the cut
-    /// are stored.
+    /// Where the log began when the checkpoint was written. Of `start.cut`, only the slot and the
+    /// index are stored.
     pub(super) start: LogStart,
 }
 

@@ -1,8 +1,8 @@
-//! A delivered slot as it is stored, and the extraction of the values that it has added to the
-//! list.
+//! The stored form of a delivered slot, and how to read from it the values that the slot has
+//! appended to the list.
 //!
-//! An entry stores the chosen batch unchanged, and which of its commands added no value. So the
-//! list can be read from the log without the state machine.
+//! An entry stores the chosen batch unchanged, and records which of its commands added no value. So
+//! the list of values can be read from the log without the state machine.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::paxos::state_machine::{Delivered, THEN_SKIPPED};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Batch, Command, CommandId, Index, NodeId, Operation, Slot};
 
-/// A value of the list, with its index and the command and slot that added it.
+/// One value in the replicated list, with its index and the command and slot that added it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueAt {
     /// The value's index.
@@ -111,8 +111,8 @@ impl StoredEntry {
         })
     }
 
-    /// Returns the values whose indices are in `from..until` in their stored form, which includes a
-    /// value's name. The hash of the list covers this form.
+    /// Returns the values whose indices are in `from..until`, exactly as stored: a value that has a
+    /// name still includes it. The hash of the list is computed over this form.
     pub(in crate::paxos) fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
         let mut next = self.first_index;
@@ -139,8 +139,9 @@ impl StoredEntry {
         values
     }
 
-    /// Returns a copy of the entry with only the commands that added values, as a value file stores
-    /// it, and the index of the last value. `None` if the slot added no value.
+    /// Returns a copy of the entry with only the commands that added values to the list, and the
+    /// index of its last value. Value files store entries in this form. Returns `None` if the slot
+    /// added no value.
     #[must_use]
     pub fn list_only(&self) -> Option<(Self, Index)> {
         let mut batch = BatchBuilder::default();
@@ -190,8 +191,9 @@ struct AppendingCommand<'b> {
 }
 
 impl AppendingCommand<'_> {
-    /// Decodes the command. A transaction becomes a plain write of its appended values, so that no
-    /// value file keeps the values of keys. `None` if the command cannot be decoded.
+    /// Decodes the command, or returns `None` if it cannot be decoded. A transaction becomes a
+    /// plain write of the values that it appended to the list, so that its key-value data is not
+    /// copied into value files.
     fn decode(self) -> Option<Command> {
         let command = self.command.decode().ok()?;
         let Some(values) = self.txn_values else { return Some(command) };

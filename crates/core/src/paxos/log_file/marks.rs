@@ -4,14 +4,15 @@
 use super::{Cut, LogStart, Mark, ValueFile};
 use crate::types::{Index, Slot};
 
-/// The minimum distance between two marks in a file, in bytes. After a restart, each old segment
-/// has only one mark, until scans add more.
+/// The minimum distance in bytes between two indexed positions (marks) in a file. After a restart,
+/// each old segment has only one mark, until scans add more.
 const MARK_SPACING_BYTES: u64 = 64 << 10;
 
 /// A sparse index of a log: a list of [`Mark`]s, in the order of their slots.
 #[derive(Debug, Clone, Default)]
 pub struct Marks {
     marks: Vec<Mark>,
+    /// Where the log begins. Marks of data that was deleted before this start are not kept.
     start: LogStart,
 }
 
@@ -30,8 +31,8 @@ impl Marks {
         }
     }
 
-    /// Returns the mark at which a scan for `slot` must begin. `None` if all marks are after that
-    /// slot.
+    /// Returns the last indexed position at or before `slot`, where a scan for that slot must
+    /// begin. `None` if all marks are after that slot.
     #[must_use]
     pub fn before(&self, slot: Slot) -> Option<Mark> {
         let after = self.marks.partition_point(|mark| mark.slot <= slot);
@@ -73,7 +74,8 @@ impl Marks {
         &self.start
     }
 
-    /// Removes the marks that are not needed to read the slots after `cut`.
+    /// Removes the marks that are not needed once the log begins after `cut.slot`. `durable` is the
+    /// last slot on disk.
     fn delete_before(&mut self, cut: Cut, durable: Slot) {
         if durable <= cut.slot {
             return self.marks.clear();
@@ -82,8 +84,8 @@ impl Marks {
         let first = self.marks.partition_point(|mark| mark.slot <= next).saturating_sub(1);
         self.marks.drain(..first);
         self.marks.retain(|mark| mark.position.generation.get() >= cut.segment);
-        // The batch of the first mark may begin before the cut. Those earlier values are in value
-        // files or deleted, so a scan must skip them.
+        // The first remaining batch may begin with slots that now lie before the start of the log.
+        // Their values are in value files or deleted, so move the mark past them.
         if let Some(first) = self.marks.first_mut().filter(|first| first.slot < next) {
             first.slot = next;
             first.index = cut.index.next();

@@ -73,7 +73,7 @@ pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
 pub use self::value_file::{Packer, ValueFile};
 
-// The released names of renamed items.
+// Earlier releases exported these items under other names, which remain as aliases.
 #[doc(hidden)]
 pub use self::BackgroundJob as Chore;
 #[doc(hidden)]
@@ -92,12 +92,14 @@ pub struct Kept {
     pub recovery: Recovery,
 }
 
-/// An index entry for the log: the position of a batch on disk, with its first slot and index.
+/// An entry in the log's sparse index: the position of a batch of entries on disk, with the first
+/// slot and the first list index in that batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     /// The slot of the batch's first entry.
     pub slot: Slot,
-    /// The first index of that entry.
+    /// The list index of the first value in the batch's first entry, as in
+    /// `StoredEntry::first_index`.
     pub index: Index,
     /// The position of the batch.
     pub position: Position,
@@ -131,25 +133,28 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct LogFile<S> {
     journal: Journal<S>,
-    /// The identity of the directory, which is stored in each summary and checkpoint.
+    /// The identity of the data directory. It is stored in each checkpoint, and in the summary
+    /// record that begins each segment.
     storage: StorageId,
     epoch: Option<Epoch>,
     /// The last durable slot.
     slot: Slot,
-    /// The highest index of the list after `slot`.
+    /// The index of the last value in the list, as of `slot`.
     index: Index,
+    /// The format version as of the last durable slot.
     format: FormatVersion,
-    /// The ranges of indices that the list has skipped, and that have no values.
+    /// The ranges of indices that the list of values has skipped. No value exists at them.
     gaps: Gaps,
+    /// Where the log begins, and the snapshot points at which it can be cut later.
     cuts: Cuts,
     /// The last slot that the checkpoint on disk covers.
     checkpoint_slot: Slot,
-    /// Counts the slots that were replayed after the checkpoint when the log was opened.
+    /// The checkpoint schedule with which the learner starts. It has counted the slots that were
+    /// replayed when the log was opened.
     replayed_schedule: CheckpointSchedule,
     /// An upper bound for the last slot that has a request to the key-value store.
     last_kv_request_slot: Slot,
-    /// How long the log keeps old key-value writes at most, measured in the number of newer
-    /// segments.
+    /// Old key-value writes may be deleted at the latest when this many newer segments exist.
     kv_write_age_segments_max: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
@@ -157,15 +162,18 @@ pub struct LogFile<S> {
     /// The number of the next value file. A number is never reused while a reader may still refer
     /// to it.
     next_value_file_number: u64,
-    /// The value files for the next [`LogFile::restore`]. Set only while that call is expected.
+    /// The value files that the next [`LogFile::restore`] keeps along with its snapshot. `None`
+    /// unless that call is expected.
     value_files_for_restore: Option<Vec<ValueFile>>,
     /// Whether the directory may have snapshots or value files that are no longer needed.
     needs_cleanup: bool,
     /// The last slot that was found in the segments when the log was opened.
     last_slot_in_segments: Slot,
     repairs: Repairs,
+    /// Whether the next background job may copy values. After a failed job, it must not.
     copy_state: CopyState,
-    /// Whether the host last passed a [`Retention`] without any limit, so that no value is deleted.
+    /// Whether the last [`Retention`] passed to `next_chore` had no limit, so that no value is
+    /// deleted.
     keeps_all_values: bool,
     usage: DiskUsage,
 }
@@ -203,8 +211,8 @@ impl<S: Storage> LogFile<S> {
             )
         })?;
         let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
-        // The segments before the checkpoint were not replayed. Give each segment a mark at its
-        // start.
+        // Add an index entry (a mark) for the start of each segment. The segments before the
+        // checkpoint were not replayed, so they have none yet.
         for (generation, info) in journal.segments() {
             if let Some((first, index)) = first_entry(info)
                 && first <= slot
@@ -259,15 +267,16 @@ impl<S: Storage> LogFile<S> {
         self
     }
 
-    /// Registers the snapshots that were `found` on disk, as the cuts of this log.
+    /// Registers the snapshots that were `found` on disk, as points at which the log can be cut.
     #[must_use]
     pub fn with_snapshots(mut self, found: &[Cut]) -> Self {
         let mut start = self.start().clone();
         let first = self.journal.segments().first().and_then(|(_, info)| first_entry(info));
         if let Some((first, _)) = first.filter(|(first, _)| *first > start.cut.slot.next()) {
-            // The segments begin later than the start says. The checkpoint was lost and an older
-            // snapshot has taken its place, but more slots were deleted after that snapshot. Begin
-            // at the first cut whose following slots still exist.
+            // The oldest segment begins later than the recorded start of the log. This happens if
+            // the checkpoint was lost and an older snapshot has taken its place, although more
+            // slots were deleted after that snapshot. Begin at the first snapshot whose following
+            // slots still exist.
             let begins = found.iter().filter(|cut| cut.slot.next() >= first).min();
             start = begins.map_or(start, |&cut| LogStart { cut, ..LogStart::default() });
         }
@@ -275,16 +284,16 @@ impl<S: Storage> LogFile<S> {
         self
     }
 
-    /// Sets how long the log keeps old key-value writes at most, measured in the number of newer
-    /// segments. The simulator uses a small number.
+    /// Sets the number of newer segments after which old key-value writes may be deleted at the
+    /// latest. The simulator uses a small number.
     #[must_use]
     pub fn with_key_segments(self, kv_write_age_segments_max: u64) -> Self {
         Self { kv_write_age_segments_max, ..self }
     }
 
     /// Prevents the deletion of the slots after `slot`, which another learner is fetching. If the
-    /// log begins at that slot, the snapshot and the value files are kept too. `None` ends the
-    /// hold.
+    /// log begins at that slot, the snapshot and the value files are kept too. `None` allows
+    /// deletion again.
     pub const fn hold(&mut self, slot: Option<Slot>) {
         self.protected_after_slot = slot;
     }
@@ -355,7 +364,8 @@ impl<S: Storage> LogFile<S> {
         self.journal.bytes_in_use()
     }
 
-    /// Returns the cut before which all slots are deleted. Its slot is 0 if no slot is deleted.
+    /// Returns the snapshot point at which the log begins. All earlier slots are deleted. Its slot
+    /// is 0 if no slot is deleted.
     #[must_use]
     pub const fn deleted(&self) -> Cut {
         self.cuts.deleted()
@@ -374,7 +384,8 @@ impl<S: Storage> LogFile<S> {
         self.cuts.start()
     }
 
-    /// Returns a packer that writes new value files, with numbers that are not in use.
+    /// Returns a writer for new value files, which numbers them so that they collide with no
+    /// existing file.
     #[must_use]
     pub fn packer(&self) -> Packer {
         Packer::new(self.next_value_file_number, self.journal.segment_bytes())
@@ -393,7 +404,8 @@ impl<S: Storage> LogFile<S> {
             volumes.iter().map(|file| file.number + 1).fold(self.next_value_file_number, u64::max);
     }
 
-    /// Returns the end of the log, as a cut. `None` if nothing was written yet.
+    /// Returns the current end of the log as a `Cut`, that is, as a point at which a snapshot could
+    /// be taken. `None` if nothing was written yet.
     fn end_as_cut(&self, now_ms: u64) -> Option<Cut> {
         let (newest, _) = self.journal.segments().last()?;
         Some(Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms })
@@ -409,6 +421,7 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
+    /// Returns the summary of the log's current state, which begins each segment and checkpoint.
     fn summary(&self) -> Summary {
         Summary::Learner {
             storage: self.storage,
@@ -419,10 +432,11 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
+    /// Appends `records` to the journal and syncs them. Also returns their positions on disk.
     fn write(mut self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
-        // Never enable the salt (the random marker in batch headers) for a `Format` record. An
-        // older binary cannot read salted batches, but must be able to read the record that tells
-        // it to stop.
+        // Switch the journal to the new format only after the `Format` record. The new format adds
+        // a random marker (the salt) to batch headers, which an older binary cannot read. But that
+        // binary must be able to read the `Format` record, which tells it to stop.
         if !matches!(records, [Record::Format { .. }]) {
             self.journal.use_format(self.format);
         }
@@ -434,8 +448,8 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
-/// Applies one record of the journal to `state`, and adds a mark for each batch of entries. The
-/// error says why the record cannot belong to this log.
+/// Applies one record of the journal to `state`. For each batch of entries, adds its position to
+/// `marks`. The error says why the record cannot belong to this log.
 fn replay_record(
     storage: StorageId,
     state: &mut Option<(Epoch, StateMachine)>,
@@ -484,8 +498,8 @@ fn replay_record(
     }
 }
 
-/// Returns the slot and first index of the first entry in a segment. If no entry of the segment is
-/// known, they are derived from its summary.
+/// Returns the slot and the first list index of the first entry in a segment. If no entry of the
+/// segment is known, they are derived from the summary record at its start.
 fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
     info.first_entry.or(match info.summary {
         Summary::Learner { slot, index, .. } => Some((slot.next(), index.next())),

@@ -16,8 +16,8 @@ use crate::paxos::scrub::{FileId, may_repair};
 use crate::types::planted::{Bug, planted};
 use crate::types::{FormatVersion, Slot, StorageId};
 
-/// Each directory numbers its value files from its own starting number, a multiple of this
-/// constant. The constant is also the count of possible starting numbers.
+/// Value files are numbered from a base that differs between data directories. The base is a
+/// multiple of this constant, which is also the number of possible bases.
 const VALUE_FILE_NUMBERS_PER_DIRECTORY: u64 = 100_000;
 
 /// The operations on a learner's directory that are needed to open it, in addition to [`Files`].
@@ -32,9 +32,10 @@ pub trait LogDirectory: Files {
     /// Moves files into quarantine. The segments must move first, beginning with the oldest.
     fn set_aside(&mut self, files: QuarantineScope) -> Result<(), StorageError>;
 
-    /// Undoes [`QuarantineScope::Everything`] except for the segments, if a quarantined checkpoint
-    /// or snapshot can now be read and the directory has no newer one. A read error may have been
-    /// temporary.
+    /// Moves the checkpoint, the snapshots, the value files and the file `start` back out of
+    /// quarantine, because a read error may have been temporary. This happens only if a quarantined
+    /// checkpoint or snapshot can now be read, and the directory has no newer one. The segments
+    /// stay in quarantine.
     #[doc(hidden)]
     fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
         Ok(())
@@ -49,7 +50,7 @@ pub struct Inventory {
     pub segments: Vec<Generation>,
     /// The length in bytes of each value file, by its number.
     pub volumes: BTreeMap<u64, u64>,
-    /// The cuts with a snapshot, in ascending order.
+    /// The points of the log at which a snapshot file exists, in ascending order.
     pub cuts: Vec<Cut>,
     /// Whether a checkpoint file exists. It may be damaged.
     pub has_checkpoint: bool,
@@ -141,9 +142,10 @@ impl<S: Storage> LogFile<S> {
         Ok(opened)
     }
 
-    /// Returns whether a log that cannot catch up should drop its saved state, and return to the
-    /// quarantined snapshot `aside`. This happens if the log has since installed an older snapshot,
-    /// from a learner that was behind.
+    /// Returns whether the quarantined snapshot `aside` is this directory's own, and newer than the
+    /// log. That happens if the log has since installed an older snapshot from a learner that was
+    /// behind. If the log then cannot catch up, it should drop its saved state and return to
+    /// `aside`.
     #[doc(hidden)]
     #[must_use]
     pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
@@ -176,9 +178,10 @@ impl<S: Storage> LogFile<S> {
         };
         let segment = *oldest;
         let first = first_entry(info).map_or(Slot::ZERO, |(slot, _)| slot);
-        // Only the checkpoint records which slots a retention limit has deleted. If it is lost, the
-        // log may begin later than any file says. But such a deletion also removes all value files,
-        // so it cannot explain missing slots while there are value files.
+        // Decide whether missing first segments can be harmless. Only the checkpoint records which
+        // slots a retention limit has deleted. So if the checkpoint is lost, the log may begin
+        // later than any file says. But such a deletion also removes all value files, so it is no
+        // explanation while value files exist.
         let may_begin_later =
             has_lost_checkpoint && files.volumes.is_empty() && self.start().volumes.is_empty()
                 || planted(Bug::TidyWithoutStart);
@@ -208,9 +211,9 @@ impl<S: Storage> LogFile<S> {
         let SavedState { checkpoint, start, damaged } =
             SavedState::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        // Keep the saved state only if the new log can mark the lost values as a hole, which needs
-        // format version 8, and if the state is not older than the file `start`. Otherwise the
-        // learner begins empty.
+        // Keep the saved state only if it is not older than the file `start`, and if the new log
+        // can record which values are lost. That record (a hole) needs format version 8. Otherwise
+        // the learner begins empty.
         let files = directory.inventory()?;
         let state = checkpoint.filter(|saved| {
             (saved.log.format() >= FormatVersion::REPAIRS || files.has_salted_segment(reader))
@@ -226,7 +229,8 @@ impl<S: Storage> LogFile<S> {
             Self::open(storage, segments(directory)?, None).map_err(StorageError::new)?;
         let segments =
             files.aside.iter().copied().filter(|file| ValueFile::number_of(*file).is_none());
-        // Number the new segments after all old ones, because a generation is never used twice.
+        // Number the new segments after all old ones, because a segment number (generation) is
+        // never used twice.
         log.journal
             .begin_with(segments.chain(newest).max().map_or(Generation::FIRST, Generation::next));
         let Some(Checkpoint { epoch, log: state, start: saved_start, .. }) = state else {
@@ -291,8 +295,9 @@ impl<S: Storage> LogFile<S> {
 }
 
 impl Inventory {
-    /// Returns whether any segment, quarantined or not, has a salt. That proves that format version
-    /// 8 is in force, even if the checkpoint is older.
+    /// Returns whether any segment, quarantined or not, has a salt: a random marker in its batch
+    /// headers. A salt proves that the cluster uses format version 8 or later, even if the
+    /// checkpoint is older.
     fn has_salted_segment(&self, reader: &impl LogReader) -> bool {
         let aside = self.aside.range(..ValueFile::generation_of(0)).copied().map(FileId::Aside);
         let segments = aside.chain(self.segments.iter().copied().map(FileId::Log));
@@ -318,8 +323,9 @@ impl SavedState {
         let is_expected = files.has_checkpoint || !files.cuts.is_empty() && !has_first_segment;
         let snapshots = files.cuts.iter().rev().copied().map(FileId::Snapshot);
         for file in [FileId::Checkpoint].into_iter().chain(snapshots).filter(|_| is_expected) {
-            // Refuse the state of another directory. A directory without segments is exempt: it may
-            // have lost its identity, and then cannot recognize its own files.
+            // Ignore a checkpoint or snapshot that another data directory has written. The
+            // exception is a directory without segments: it may have lost its identity, and then
+            // cannot recognize its own files.
             let is_own = |saved: &Checkpoint| {
                 saved.storage == storage
                     || files.segments.is_empty()

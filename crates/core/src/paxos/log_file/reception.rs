@@ -18,8 +18,8 @@ use crate::types::Slot;
 /// incoming store while it arrives, and holds both in memory.
 const OWN_KEYS_BYTES_MAX_FOR_DIRECT_LOAD: u64 = 16 << 20;
 
-/// The receiving end of a transfer. Call [`Reception::add`] with each part in order, and then
-/// [`Reception::check`].
+/// Receives the snapshot and the value files that another learner sends (a transfer). Call
+/// [`Reception::add`] with each part in order, and then [`Reception::check`].
 #[derive(Debug)]
 pub struct Reception {
     /// Buffers the first bytes of the transfer, until they are enough to compute `layout`.
@@ -30,11 +30,13 @@ pub struct Reception {
     received_bytes: u64,
     /// The decoder of the snapshot. `None` once the transfer has turned out to be damaged.
     snapshot_decoder: Option<Decoder>,
+    /// Whether the incoming keys are loaded into memory as they arrive, instead of later from disk.
     loads_keys_on_arrival: bool,
 }
 
 impl Reception {
-    /// Begins a reception for a learner whose own keys, with their history, take `keys_bytes`.
+    /// Begins to receive a snapshot. `keys_bytes` is the size of the receiver's own keys with their
+    /// history. If that is small, the incoming keys are loaded as they arrive.
     #[must_use]
     pub fn beside(keys_bytes: u64) -> Self {
         let loads_keys_on_arrival = keys_bytes <= OWN_KEYS_BYTES_MAX_FOR_DIRECT_LOAD;
@@ -79,8 +81,8 @@ impl Reception {
     }
 
     /// Verifies the transfer after its last part, like [`Transfer::check`], but reads back only the
-    /// value files. A value file that begins in the byte range `dropped`, which the host did not
-    /// store, becomes a hole.
+    /// value files. `dropped` is the byte range that the caller did not store. A value file that
+    /// begins in that range is recorded as missing (a hole).
     #[must_use]
     pub fn check(self, slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Transfer> {
         let state = self.snapshot_decoder?.finish()?;

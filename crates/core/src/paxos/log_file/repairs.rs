@@ -36,11 +36,11 @@ pub(super) struct Repairs {
     damaged: BTreeSet<FileId>,
     /// Whether a file that a restart reads was found damaged since the last checkpoint.
     is_restart_at_risk: bool,
-    /// Whether a restart needs the file `start`, because it is newer than the start in the
-    /// checkpoint.
+    /// Whether a restart needs the file `start`, because the log begins later than the checkpoint
+    /// says.
     pub(super) needs_start_file: bool,
-    /// The quarantined files, each with the ranges of its slots that lie beyond the end of the log.
-    /// `None` if the file has not been read yet.
+    /// The damaged files that are kept in quarantine. Each maps to the ranges of its slots that lie
+    /// beyond the end of the log, or to `None` if it has not been read yet.
     quarantined: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
     /// The quarantined files that were read and showed no damage, each with the range that it
     /// covers.
@@ -48,11 +48,12 @@ pub(super) struct Repairs {
     /// The quarantined files that are due to be read again, because a read error may have been
     /// temporary.
     files_to_reread: BTreeSet<Generation>,
-    /// The salt of the file that a repair read last.
+    /// The salt (the random marker in batch headers) of the file that a repair read last.
     salt: Option<Salt>,
     /// Slots that were recovered from quarantined files, for the learner to deliver.
     salvaged_slots: Vec<StoredEntry>,
-    /// Values from another learner, with which the next job fills holes.
+    /// Values that another learner has sent. The next repair job stores them in place of lost
+    /// values.
     fetched_entries: Vec<StoredEntry>,
     /// All other learners have deleted the values through this index.
     deleted_by_others_through: Index,
@@ -74,7 +75,8 @@ pub struct Condition {
     pub repaired: u64,
     /// The ranges of indices whose values are missing.
     pub holes: Vec<RangeInclusive<Index>>,
-    /// Whether all local sources were read, so that only other learners can fill the holes.
+    /// Whether all local files were searched for the lost values, so that only other learners can
+    /// supply the rest.
     pub needs_others: bool,
     /// Whether a restart might not find all durable slots.
     pub is_at_risk: bool,
@@ -93,7 +95,8 @@ pub enum Supply {
     Values(Vec<StoredEntry>),
     /// All other learners have deleted the values through this index.
     Forgotten(Index),
-    /// The log has every write that was confirmed before it was opened.
+    /// The learner has caught up: the log has every write that was confirmed before the log was
+    /// opened.
     CaughtUp,
     /// No other node sends the data that the log is missing. The log reads its quarantined files
     /// again, because a read error may have been temporary.
@@ -135,8 +138,9 @@ impl Repairs {
         }
     }
 
-    /// Returns the highest index in the intact quarantined files. `None` if their journal had no
-    /// salt, because format version 8 may then not be in force.
+    /// Returns the highest list index in the intact quarantined files. Returns `None` if their
+    /// batch headers have no salt (a random marker), because the cluster's format version may then
+    /// be below 8.
     pub(super) fn last_quarantined_index(&self) -> Option<Index> {
         self.intact_quarantined
             .values()
@@ -154,8 +158,8 @@ impl Repairs {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns a check for each file that the log needs. The host runs them to find damage early,
-    /// and reports each failure with [`LogFile::on_damage`].
+    /// Returns an integrity check for each file that the log needs. The caller runs them to find
+    /// damage early, and reports each failure with [`LogFile::on_damage`].
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         let start = self.start();
@@ -212,13 +216,14 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns the health of the files. The host passes it on to the learner.
+    /// Returns the health of the files. The caller passes it on to `Learner::on_condition`.
     #[must_use]
     pub fn condition(&self) -> Condition {
         let Repairs { damaged, is_restart_at_risk: is_at_risk, quarantined, damage_count, .. } =
             &self.repairs;
-        // During a transfer from another learner, readers switch to the received value files before
-        // the snapshot is written. So report the holes among the received files.
+        // While another learner's snapshot is installed, readers switch to the received value files
+        // before the snapshot is written. So report the values that are missing from the received
+        // files.
         let volumes = self.value_files_for_restore.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
@@ -250,7 +255,8 @@ impl<S: Storage> LogFile<S> {
         std::mem::take(&mut self.repairs.salvaged_slots)
     }
 
-    /// Returns whether [`LogFile::settle`] has something to write.
+    /// Returns whether segments are waiting to be deleted, or the last segment is damaged.
+    /// [`LogFile::settle`] then has work to do.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
         self.epoch.is_some()
@@ -267,8 +273,8 @@ impl<S: Storage> LogFile<S> {
         let Some(epoch) = self.epoch.as_ref().filter(|_| self.is_unsettled()).cloned() else {
             return Ok(self);
         };
-        // Only a commit with a record deletes segments or fills a new one. Repeating the current
-        // epoch changes nothing else.
+        // The journal deletes old segments, or starts writing a new one, only when it commits a
+        // record. So write the current epoch again, which changes nothing else.
         let record = Record::Epoch { epoch, active: true };
         if self.is_last_segment_damaged() && self.journal.has_next_segment() {
             self.journal.begin_segment()?;
@@ -278,9 +284,9 @@ impl<S: Storage> LogFile<S> {
         self.write(&[record]).map(|(log, _)| log)
     }
 
-    /// Returns whether a repair is waiting for a checkpoint. If the last segment is damaged, this
-    /// stays `false` for that repair until [`LogFile::settle`] has begun a new segment, because the
-    /// repaired log must begin after the damage.
+    /// Returns whether a repair is waiting for a checkpoint. The repair of a damaged last segment
+    /// does not count until [`LogFile::settle`] has begun a new segment, because the repaired log
+    /// must begin after the damage.
     pub(super) fn needs_checkpoint_for_repair(&self) -> bool {
         self.repairs.is_restart_at_risk || self.needs_new_start() && !self.is_last_segment_damaged()
     }
@@ -294,11 +300,13 @@ impl<S: Storage> LogFile<S> {
             .first_segment_to_replay(log)
             .filter(|first| self.needs_new_start() && is_undamaged(first))?;
         let old = self.deleted();
-        // The time is part of the file name, which must differ from that of the damaged snapshot.
+        // Give the new snapshot a later time than the old one. The time is part of the file name,
+        // which must differ from that of the damaged snapshot.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
         let fits = self.has_space_to_copy_segments(self.segments_with_index_ranges(cut).count());
-        // Without space for all copies, only quarantine the segments; later jobs copy them one by
-        // one. The segment at the new cut stays in use, so its values are always copied now.
+        // If the disk has no space to copy all segments, only quarantine them; later jobs copy them
+        // one by one. The segment in which the log will begin stays in use, so its values are
+        // always copied now.
         let source = |(file, indices)| {
             if fits || file == segment {
                 RepairSource::Replaced(file, indices)
@@ -318,8 +326,8 @@ impl<S: Storage> LogFile<S> {
         })
     }
 
-    /// Plans the next repair that needs no checkpoint. Damaged files come first, then the filling
-    /// of holes, and last the deletion of the quarantined files.
+    /// Plans the next repair that needs no checkpoint. Damaged files are replaced first, then lost
+    /// values are restored, and last the quarantined files are deleted.
     pub(super) fn plan_repair(&mut self) -> Option<Work> {
         for file in self.repairs.damaged.clone() {
             match file {
@@ -365,7 +373,8 @@ impl<S: Storage> LogFile<S> {
             .then_some(Work::DeleteQuarantined(redundant))
     }
 
-    /// Returns whether a file with this span may have values that are missing from the log.
+    /// Returns whether a quarantined file that covers `span` may have values that are missing from
+    /// the log.
     fn overlaps_any_hole(&self, span: &QuarantinedRange) -> bool {
         self.start().holes().any(|hole| overlaps(hole, &span.indices))
     }
@@ -410,8 +419,8 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Quarantines the log's files that may fill a hole in `start`. Call this before the log begins
-    /// at `start`, which would delete those files.
+    /// Quarantines the log's files that may contain values which are missing from `start`. Call
+    /// this before the log begins at `start`, which would delete those files.
     pub(super) fn quarantine_sources_for_holes(
         &mut self,
         files: &mut impl Files,
@@ -426,7 +435,8 @@ impl<S: Storage> LogFile<S> {
         };
         let helping: Vec<Generation> = own.filter(helps).map(|(file, _)| file).collect();
         helping.iter().try_for_each(|file| files.keep_aside(*file))?;
-        // The holes and the next slot change, so all quarantined files must be read again.
+        // With the new start, other values and slots are missing than before. So all quarantined
+        // files must be read again.
         self.repairs.quarantined.values_mut().for_each(|runs| *runs = None);
         self.repairs.intact_quarantined.clear();
         self.register_quarantined(helping);
@@ -444,8 +454,9 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns `volumes` without a leading hole that can never be filled, because all other
-    /// learners have deleted its values. A learner without a retention limit keeps the hole.
+    /// Returns the value files `volumes` without a leading range of lost values (a hole), if that
+    /// range can never be recovered because all other learners have deleted it. A learner without a
+    /// retention limit keeps the hole.
     pub(super) fn without_unfillable_hole<'a>(
         &self,
         volumes: &'a [ValueFile],
@@ -460,7 +471,8 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns whether the format version in force allows holes.
+    /// Returns whether the log may record ranges of lost values (holes), which needs format version
+    /// 8.
     fn allows_holes(&self) -> bool {
         self.format >= FormatVersion::REPAIRS
     }
@@ -480,8 +492,8 @@ impl<S: Storage> LogFile<S> {
             .is_some_and(|(last, _)| Some(*last) == self.repairs.newest_damaged_segment())
     }
 
-    /// Returns the segments that have values before `cut`, each with the indices that it should
-    /// contain.
+    /// Returns the segments that have values before the snapshot point `cut`, each with the list
+    /// indices that it should contain.
     fn segments_with_index_ranges(
         &self,
         cut: Cut,
@@ -499,8 +511,8 @@ impl<S: Storage> LogFile<S> {
             .map(|((mark, _), last)| (mark.position.generation, mark.index..=last))
     }
 
-    /// Plans the repair of a damaged value file: the file becomes a hole, which is then filled from
-    /// the file's own intact batches.
+    /// Plans the repair of a damaged value file. All its values are first marked as lost (a hole),
+    /// and then restored from the file's own intact batches.
     fn plan_value_file_repair(&self, file: Generation) -> Option<ValueRepair> {
         let mut repair = self.new_repair(VecDeque::new());
         let value_file =
@@ -510,9 +522,11 @@ impl<S: Storage> LogFile<S> {
         Some(ValueRepair { have_value_files_changed: true, ..repair })
     }
 
-    /// Returns the next source for a repair, in this order: values from another learner, a
-    /// quarantined file that is unread or has the log's next slot, and a file that is due to be
-    /// read again.
+    /// Returns the next place in which a repair looks for lost data, in this order:
+    ///
+    /// 1. Values that another learner has sent.
+    /// 2. A quarantined file that is unread, or that has the log's next slot.
+    /// 3. A quarantined file that is due to be read again.
     fn take_next_repair_source(&mut self) -> Option<RepairSource> {
         if !self.repairs.fetched_entries.is_empty() {
             return Some(RepairSource::Fetched(std::mem::take(&mut self.repairs.fetched_entries)));
@@ -529,10 +543,11 @@ impl<S: Storage> LogFile<S> {
         next.or_else(|| self.repairs.files_to_reread.pop_first()).map(RepairSource::Quarantined)
     }
 
-    /// Creates a repair job that reads `sources` and keeps the log's current cut.
+    /// Creates a repair job that reads `sources`, and does not change the slot at which the log
+    /// begins.
     fn new_repair(&self, sources: VecDeque<RepairSource>) -> ValueRepair {
-        // A file that was quarantined when the log was opened belongs to an earlier journal, with
-        // another salt.
+        // A file that was quarantined when the log was opened belongs to an earlier journal. Its
+        // batch headers have another random marker (salt) than those of the current journal.
         let is_quarantined = matches!(sources.front(), Some(RepairSource::Quarantined(_)));
         ValueRepair {
             cut: self.deleted(),

@@ -10,12 +10,13 @@ use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
-/// The maximum number of cuts at any time. The snapshot of each cut takes as much disk space as a
-/// checkpoint.
+/// The maximum number of snapshots that a log keeps. Each is a point at which the log can be cut,
+/// and takes as much disk space as a checkpoint.
 const CUTS_MAX: usize = 12;
 
-/// A learner makes a new cut each time its log has grown by a retention limit divided by this
-/// number. So the log exceeds the limit by at most that fraction.
+/// Old slots can be deleted only up to a snapshot point (a cut). A learner adds one each time that
+/// its log has grown by a retention limit divided by this number. So the log exceeds the limit by
+/// at most that fraction.
 const CUTS_PER_RETENTION_LIMIT: u64 = 8;
 
 /// How long the log keeps commands that add no value to the list, measured in the number of newer
@@ -25,8 +26,8 @@ const CUTS_PER_RETENTION_LIMIT: u64 = 8;
 /// for a while only so that a learner that was briefly away can catch up without a snapshot.
 pub(super) const KV_WRITE_AGE_SEGMENTS_MAX: u64 = 64;
 
-/// The limits on how much of the list a learner keeps. The learner deletes whatever exceeds any one
-/// of them. Without any limit, it keeps all values.
+/// The limits on how much of the list of values a learner keeps. The learner deletes whatever
+/// exceeds any one of them. Without any limit, it keeps all values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
     /// How many of the newest values to keep.
@@ -37,13 +38,14 @@ pub struct Retention {
     pub age_ms: Option<u64>,
 }
 
-/// A slot after which the log can begin, because there is a snapshot of the state at that slot.
+/// A snapshot point, at which the log can be cut. A snapshot has the state after `slot`, so the
+/// slots up to there can be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[doc(alias = "snapshot point")]
 pub struct Cut {
-    /// The last slot before the cut.
+    /// The last slot that the snapshot covers.
     pub slot: Slot,
-    /// The highest index before the cut.
+    /// The index of the last list value that the snapshot covers.
     pub index: Index,
     /// The number of the segment that contains the next slot.
     pub segment: u64,
@@ -70,7 +72,8 @@ pub trait Files {
     fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
 
     /// Replaces the checkpoint with the new one, which is now complete. If `cut` is given, first
-    /// stores a copy as the snapshot at that cut. Both files are durable when this returns.
+    /// stores a copy as the snapshot for that point of the log. Both files are durable when this
+    /// returns.
     ///
     /// # Errors
     /// When the disk returns an error. The old checkpoint then still exists.
@@ -136,22 +139,24 @@ pub trait Files {
     }
 }
 
-/// The start of a log, and the cuts at which it has snapshots.
+/// Where a log begins, and the snapshot points (cuts) up to which it can be deleted later.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Cuts {
     start: LogStart,
-    /// The cuts, in ascending order. The first is the cut of `start`, unless its snapshot is lost.
+    /// The snapshot points, in ascending order. The first is `start.cut`, unless that snapshot is
+    /// lost.
     all: Vec<Cut>,
 }
 
 impl Cuts {
-    /// Rebuilds the cuts after a restart from the snapshots that were `found` on disk. A crash may
-    /// have left snapshots before `start` or after the `last` durable slot, which are ignored.
+    /// Rebuilds the snapshot points after a restart, from the snapshots that were `found` on disk.
+    /// A crash may have left snapshots before `start` or after the `last` durable slot, which are
+    /// ignored.
     pub(super) fn restore(found: &[Cut], mut start: LogStart, last: Slot) -> Self {
         let mut all: Vec<Cut> = found.to_vec();
         all.retain(|cut| (start.cut.slot..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
         all.sort_unstable();
-        // The stored form of `start` has only the slot and the index of its cut. Take the segment
+        // Complete `start.cut`, of which only the slot and the index are stored. Take the segment
         // and the time from the matching snapshot.
         if let Some(first) = all.first().filter(|first| first.slot == start.cut.slot) {
             start.cut = *first;
@@ -163,17 +168,18 @@ impl Cuts {
         &self.start
     }
 
-    /// Returns the cut before which all slots are deleted.
+    /// Returns the snapshot point at which the log begins. All earlier slots are deleted.
     pub(super) const fn deleted(&self) -> Cut {
         self.start.cut
     }
 
-    /// Returns the newest cut.
+    /// Returns the newest snapshot point, or the start of the log if there is none.
     pub(super) fn last(&self) -> Cut {
         self.all.last().copied().unwrap_or(self.deleted())
     }
 
-    /// Returns how many segments were begun between the newest cut and `here`, the end of the log.
+    /// Returns how many segments were begun between the newest snapshot point and `here`, the end
+    /// of the log.
     pub(super) fn segments_since_last_cut(&self, here: Cut) -> u64 {
         here.segment.saturating_sub(self.last().segment)
     }
@@ -182,7 +188,8 @@ impl Cuts {
         &self.all
     }
 
-    /// Returns whether `retention` needs a new cut at `here`, the end of the log.
+    /// Returns whether to take a snapshot at `here`, the end of the log, so that `retention` can
+    /// later delete the slots before it.
     pub(super) fn is_cut_due(
         &self,
         here: Cut,
@@ -197,20 +204,20 @@ impl Cuts {
         let has_grown = |limit: Option<u64>, by: u64| {
             limit.is_some_and(|limit| by >= (limit / CUTS_PER_RETENTION_LIMIT).max(1))
         };
-        // Only whole segments are deleted, so the limits on values and bytes need at most one cut
-        // for each segment.
+        // Only whole segments are deleted, so the limits on values and bytes need at most one
+        // snapshot for each segment.
         let segments = here.segment.saturating_sub(last.segment);
         let bytes = segments.saturating_mul(segment_bytes);
-        // Use the absolute difference of the times. If the clock was ahead when the last cut was
-        // made, the next cut would otherwise be delayed until the clock has caught up.
+        // Use the absolute difference of the times. The clock may have been ahead when the last
+        // snapshot was taken, and the next one must not wait until the clock gets there again.
         has_grown(retention.age_ms, here.at_ms.abs_diff(last.at_ms))
             || segments > 0
                 && (has_grown(retention.values, gaps.values_between(last.index, here.index))
                     || has_grown(retention.bytes, bytes))
     }
 
-    /// Adds a cut. If there are too many, removes the inner cut whose two neighbours are closest
-    /// together.
+    /// Adds a snapshot point. If there are then more than `CUTS_MAX`, removes the one whose two
+    /// neighbours are closest together. The first and the last always stay.
     pub(super) fn add(&mut self, cut: Cut) {
         self.all.push(cut);
         if self.all.len() > CUTS_MAX {
@@ -225,8 +232,8 @@ impl Cuts {
         }
     }
 
-    /// Returns the newest cut such that a retention limit allows deleting all slots before it.
-    /// `None` if there is no such cut after the log's start.
+    /// Returns the newest snapshot point before which a retention limit allows deleting all slots.
+    /// `None` if there is no such point after the log's start.
     pub(super) fn newest_cut_past_retention(
         &self,
         here: Cut,
@@ -241,8 +248,9 @@ impl Cuts {
         })
     }
 
-    /// Returns the newest cut that is at least [`KV_WRITE_AGE_SEGMENTS_MAX`] old, and before which
-    /// the log has no values. `None` if there is no such cut after the log's start.
+    /// Returns the newest snapshot point that is at least [`KV_WRITE_AGE_SEGMENTS_MAX`] segments
+    /// old, and before which the log has no list values. `None` if there is no such point after the
+    /// log's start.
     pub(super) fn newest_old_cut_without_values(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
         self.newest_cut_matching(|cut| {
             here.segment.saturating_sub(cut.segment) >= KV_WRITE_AGE_SEGMENTS_MAX
@@ -250,6 +258,7 @@ impl Cuts {
         })
     }
 
+    /// Returns the newest snapshot point after the log's start that `is_wanted` accepts.
     fn newest_cut_matching(&self, is_wanted: impl Fn(Cut) -> bool) -> Option<Cut> {
         let newest = self.all.iter().copied().rev().find(|cut| is_wanted(*cut));
         newest.filter(|cut| cut.slot > self.deleted().slot)
@@ -287,27 +296,27 @@ impl Cuts {
         self.advance(LogStart { cut, ..LogStart::default() });
     }
 
-    /// Moves the start of the log forward to `start`, and forgets the cuts before it.
+    /// Moves the start of the log forward to `start`, and forgets the snapshot points before it.
     pub(super) fn advance(&mut self, start: LogStart) {
         assert!(self.start.is_before(&start), "what is deleted does not come back");
         self.all.retain(|other| other.slot >= start.cut.slot);
         self.start = start;
     }
 
-    /// Forgets a cut whose snapshot is damaged.
+    /// Forgets a snapshot point, because its snapshot file is damaged.
     pub(super) fn remove(&mut self, cut: Cut) {
         self.all.retain(|other| *other != cut);
     }
 
-    /// Makes the log begin at `start`, and forgets all other cuts.
+    /// Makes the log begin at `start`, and forgets all other snapshot points.
     pub(super) fn begin_at(&mut self, start: LogStart) {
         *self = Self { all: vec![start.cut], start };
     }
 }
 
 impl Retention {
-    /// Returns whether data may be deleted that is `age_ms` old, and is followed by this many newer
-    /// values and bytes.
+    /// Returns whether some old data exceeds a limit, and so may be deleted. The data is `age_ms`
+    /// old, and is followed by this many newer `values` and `bytes`.
     fn is_exceeded(self, values: u64, bytes: u64, age_ms: u64) -> bool {
         let limits = [(self.values, values), (self.bytes, bytes), (self.age_ms, age_ms)];
         limits.iter().any(|(limit, found)| limit.is_some_and(|most| *found >= most))
@@ -315,7 +324,7 @@ impl Retention {
 }
 
 impl Cut {
-    /// Returns the cut directly after the state `log`, whose next slot is in `segment`.
+    /// Returns the snapshot point for the state `log`. `segment` contains the slot that follows it.
     pub(super) fn of(log: &Snapshot, segment: Generation, at_ms: u64) -> Self {
         Self { slot: log.slot(), index: log.index(), segment: segment.get(), at_ms }
     }

@@ -1,8 +1,8 @@
 //! Writes checkpoints, applies the retention limits, and installs another learner's snapshot.
 //!
-//! A checkpoint also names the log's start. So replacing the checkpoint is the one atomic step by
-//! which a deletion or an installed snapshot takes effect. Segments are released only after that
-//! step.
+//! A checkpoint also records where the log begins. So replacing the checkpoint is the one atomic
+//! step by which a deletion or an installed snapshot takes effect. Old segments may be deleted only
+//! after that step.
 
 use super::checkpoint::Encoder;
 use super::retention::{Cuts, KV_WRITE_AGE_SEGMENTS_MAX};
@@ -24,9 +24,9 @@ pub struct Saving {
     /// corrupted in memory must not replace a good checkpoint.
     unverified_keys: Option<Store>,
     encoder: Encoder,
-    /// The cuts and the start that the log will have once the checkpoint is durable.
+    /// The snapshot points and the start that the log will have once the checkpoint is durable.
     cuts: Cuts,
-    /// The new cut at which the checkpoint is also stored as a snapshot, if there is one.
+    /// If set, the checkpoint is also stored as a snapshot, at which the log can later be cut.
     cut: Option<Cut>,
     /// If the checkpoint deletes slots, the oldest segment that is still needed afterwards.
     oldest_needed_segment: Option<Generation>,
@@ -73,8 +73,8 @@ impl Saving {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns whether a checkpoint is needed now: to delete slots, to make a cut for a later
-    /// deletion, or to repair damage.
+    /// Returns whether a checkpoint is needed now: to delete slots, to keep a snapshot that allows
+    /// a later deletion, or to repair damage.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
         self.end_as_cut(now_ms).is_some_and(|here| {
@@ -138,15 +138,15 @@ impl<S: Storage> LogFile<S> {
         Ok(None)
     }
 
-    /// Plans a checkpoint of `log`: whether it becomes a cut, and which slots it deletes. `None` if
-    /// some slots of `log` are not durable yet.
+    /// Plans a checkpoint of `log`: whether it is also kept as a snapshot, and which slots it
+    /// deletes. `None` if some slots of `log` are not durable yet.
     pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
         let generation = self.first_segment_to_replay(log)?;
         let here = Cut::of(log, generation, now_ms);
         let mut cuts = self.cuts.clone();
         // If enough key-value writes have accumulated, also keep this checkpoint as a snapshot, so
-        // that they can be deleted later. They never trigger a checkpoint by themselves, because
-        // the checkpoint could be far larger than the space that it frees.
+        // that they can be deleted later. Such writes alone never trigger a checkpoint, because the
+        // checkpoint could be far larger than the space that it frees.
         let is_for_keys = self.can_use_value_files()
             && cuts.segments_since_last_cut(here) >= self.kv_write_segments_to_keep().max(1)
             && here.slot > cuts.last().slot
@@ -172,7 +172,7 @@ impl<S: Storage> LogFile<S> {
         })
     }
 
-    /// Applies a checkpoint that has become durable.
+    /// Updates the log's bookkeeping after a checkpoint has become durable.
     pub(super) fn finish_save(
         &mut self,
         Saving { slot, cuts, cut, oldest_needed_segment, .. }: Saving,
@@ -180,14 +180,16 @@ impl<S: Storage> LogFile<S> {
         self.checkpoint_slot = slot;
         self.cuts = cuts;
         self.repairs.on_checkpoint_written();
-        // Release the segments only now, because a restart from the old checkpoint needed them.
+        // Allow the deletion of the old segments only now, because a restart from the previous
+        // checkpoint needed them.
         if let Some(oldest_needed_segment) = oldest_needed_segment {
             self.journal.release_before(oldest_needed_segment);
         }
         self.needs_cleanup |= cut.is_some() || oldest_needed_segment.is_some();
     }
 
-    /// Returns whether a new cut is required at `here`, the end of the log.
+    /// Returns whether a snapshot must be taken at `here`, the end of the log, so that the slots
+    /// before it can be deleted later.
     fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
         let is_empty = !self.can_use_value_files()
             && self.cuts.segments_since_last_cut(here) >= KV_WRITE_AGE_SEGMENTS_MAX
@@ -199,9 +201,9 @@ impl<S: Storage> LogFile<S> {
                 || self.cuts.is_cut_due(here, self.journal.segment_bytes(), &self.gaps, retention))
     }
 
-    /// Returns the cut before which a checkpoint at `here`, the end of the log, may delete all
-    /// slots and values. `None` if there is no such cut, or another learner is still fetching those
-    /// slots.
+    /// Returns the snapshot point up to which all slots and values may be deleted now. `here` is
+    /// the end of the log. `None` if there is no such point, or if another learner is still
+    /// fetching those slots.
     fn cut_to_delete_before(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
         let exceeded = cuts.newest_cut_past_retention(
             here,
@@ -234,8 +236,8 @@ impl<S: Storage> LogFile<S> {
         assert!(log.slot() > self.slot, "a snapshot brings later slots");
         let epoch = self.epoch.clone().expect("the epoch is on disk");
         self = self.raise_format(log.format())?;
-        // No segment may have slots from before the snapshot and from after it: a reader would not
-        // notice what is missing between them.
+        // Begin a new segment for the slots after the snapshot. If they shared a segment with older
+        // slots, a reader would not notice the gap between them.
         self.journal.begin_segment()?;
         (self, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
         self.slot = log.slot();
@@ -249,8 +251,8 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
-    /// Writes `log` as the checkpoint and as the snapshot at which the log now begins, in its
-    /// newest segment. The value files before the snapshot are those of
+    /// Makes the log begin anew in its newest segment, by writing `log` both as the checkpoint and
+    /// as the first snapshot. The log keeps the value files that were passed to
     /// [`LogFile::expect_restore`].
     pub(super) fn restart_log_at_snapshot(
         &mut self,

@@ -46,8 +46,8 @@ pub trait LogReader {
     /// Requests a check of `file` for damage, because a read of it has failed.
     fn suspect(&self, _file: FileId) {}
 
-    /// Passes the entries from `mark` on to `visit`, until `visit` returns `false`. Returns the
-    /// marks of the batches that were read.
+    /// Passes the entries from the position `mark` on to `visit`, until `visit` returns `false`.
+    /// Returns the positions (marks) of the batches that were read.
     ///
     /// `visit` must return `false` at the last durable entry at the latest, because the scan would
     /// otherwise continue into a segment that does not exist. A scan of a value file also stops at

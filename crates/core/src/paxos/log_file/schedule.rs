@@ -9,12 +9,13 @@ use crate::paxos::state_machine::Delivered;
 use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
 
-/// Once the slots with key-value requests since the last checkpoint reach this size, the next
-/// checkpoint need not wait for the usual number of slots. A restart replays such requests slowly.
+/// A checkpoint normally waits for a fixed number of slots. It need not wait for them once this
+/// many bytes of slots with key-value requests have accumulated, because a restart replays such
+/// requests slowly.
 const KV_REPLAY_BYTES_MAX: u64 = 48 << 20;
 
-/// The fixed cost of replaying one request to the keys, as the number of checkpoint bytes that load
-/// in the same time.
+/// The fixed cost of replaying one key-value request at a restart. Replaying it takes about as long
+/// as loading this many bytes of a checkpoint.
 const KV_REQUEST_REPLAY_COST_BYTES: u64 = 512;
 
 /// Counts what was delivered since the last checkpoint, and decides when the next checkpoint
@@ -34,7 +35,8 @@ pub struct CheckpointSchedule {
     checkpoints_written: u64,
     /// Whether the log writer needs a checkpoint, for example to delete old slots.
     is_checkpoint_requested: bool,
-    /// This learner raises its byte thresholds by this many eighths; see [`Self::stagger`].
+    /// This learner waits for this many eighths more bytes before a checkpoint, so that the
+    /// learners do not all write one at the same time. See [`Self::stagger`].
     threshold_increase_eighths: u64,
 }
 
@@ -45,9 +47,9 @@ impl CheckpointSchedule {
         Self { slot, ..Self::default() }
     }
 
-    /// Raises the thresholds by up to a quarter, depending on `place`, the learner's position among
-    /// the learners. All learners count the same bytes, and would otherwise all write their
-    /// checkpoints at the same time.
+    /// Delays this learner's checkpoints, by raising its byte thresholds by up to a quarter. The
+    /// amount depends on `place`, the learner's position among the learners. All learners count the
+    /// same bytes, and would otherwise all write their checkpoints at the same time.
     #[doc(hidden)]
     pub fn stagger(&mut self, place: usize) {
         self.threshold_increase_eighths = u64::try_from(place % 3).unwrap_or(0);

@@ -8,8 +8,8 @@ use crate::paxos::journal::JournalError;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, CommandId, Index, Slot};
 
-/// The locations of the delivered slots from some index on, on disk and in memory. This is a copy,
-/// so a slow search can run outside the learner's task.
+/// Says where to find the delivered slots from some list index on, both on disk and in memory. It
+/// holds its own copy of these locations, so a slow search can run outside the learner's task.
 #[derive(Debug, Clone)]
 pub struct Search {
     /// The positions on disk, in ascending order.
@@ -33,9 +33,9 @@ pub struct FoundCommand {
 }
 
 impl Search {
-    /// Returns the first entries whose first index is in `from..=last`, for another learner that
-    /// fills a hole. The entries keep only the commands that added values, and take about
-    /// `bytes_max` bytes. Entries that cannot be read are left out.
+    /// Returns the entries whose first index is in `from..=last`, for another learner that has lost
+    /// those values. The result is limited to about `bytes_max` bytes, and its entries keep only
+    /// the commands that added values. Entries that cannot be read are left out.
     #[must_use]
     pub fn values(
         &self,
@@ -61,7 +61,7 @@ impl Search {
         for (&mark, end) in self.marks.iter().zip(ends) {
             if wants_more && mark.slot < end && mark.index <= last {
                 // Ignore an error: the reader has recorded the damage, and the batches at the next
-                // mark may be intact.
+                // indexed position may be intact.
                 drop(reader.scan_before(mark, end, |entry| {
                     wants_more = add(&entry);
                     wants_more
@@ -85,8 +85,8 @@ impl Search {
     /// Searches for the command with this request id, from the newest slot backwards, because
     /// callers mostly ask about recent writes.
     ///
-    /// The search ends without an error if a read fails at a mark that `is_deleted` reports as
-    /// deleted meanwhile.
+    /// If a read fails, `is_deleted` is asked whether that part of the log was deleted meanwhile.
+    /// If so, the search ends without an error.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.

@@ -16,12 +16,13 @@ use crate::types::planted::{Bug, planted};
 /// An upper bound for the size of an entry without its batch and its list of skipped commands.
 const ENTRY_OVERHEAD_BYTES_MAX: usize = 128;
 
-/// A backlog of entries is written in parts of about this many bytes. Each part has one checksum,
-/// so a reader of one entry must read the whole part.
+/// Entries that have piled up (a backlog) are written in parts of about this many bytes. Each part
+/// has one checksum, so a reader of one entry must read the whole part.
 const BACKLOG_PART_BYTES: u64 = 2 << 20;
 
-/// Parts of a backlog are small enough that this many fit into a segment. A part that spans
-/// segments would reserve twice its size, and use up the space for a checkpoint.
+/// Entries that have piled up are written in parts so small that this many fit into a segment. A
+/// part that spans segments would reserve twice its size on disk, and use up the space for a
+/// checkpoint.
 const BACKLOG_PARTS_PER_SEGMENT_MIN: u64 = 4;
 
 /// A learner keeps free disk space for this many more segments, so that writes that are already in
@@ -32,13 +33,13 @@ const SEGMENTS_RESERVED_FOR_WRITES: u64 = 2;
 /// this many copies at a time.
 const SEGMENTS_COPIED_BY_REPAIR_MAX: u64 = 4;
 
-/// When space is tight, a new cut is due once the log has grown by the size of a checkpoint divided
-/// by this number.
+/// When the disk is nearly full, snapshots are taken more often, so that old slots can be deleted
+/// sooner. One is due once the log has grown by the size of a checkpoint divided by this number.
 const LOW_SPACE_CUT_SPACING_DIVISOR: u64 = 4;
 
-/// Aim for this many snapshots on a disk that the list fills. Between two snapshots, the log must
-/// also grow by this many times the size of a checkpoint, so that snapshots take only a small share
-/// of the disk.
+/// Aim for this many snapshots by the time that the list of values fills the disk. Between two
+/// snapshots, the log must also grow by this many times the size of a checkpoint, so that snapshots
+/// take only a small share of the disk.
 const TARGET_CUTS_ON_FULL_DISK: u64 = 10;
 
 /// The disk usage at the last call of [`LogFile::space`]. The options are `None` before the first
@@ -53,15 +54,15 @@ pub(super) struct DiskUsage {
     free_bytes: Option<u64>,
     /// The space that the segments can use in total: their current size plus the free bytes.
     capacity_bytes: Option<u64>,
-    /// Whether the free space is less than twice the space that a checkpoint and a copy of old
-    /// values need.
+    /// Whether the free space is less than twice what the learner needs in order to delete old
+    /// slots: the space for one checkpoint, and for a copy of old values.
     pub(super) is_disk_nearly_full: bool,
 }
 
 impl<S: Storage> LogFile<S> {
     /// Records the disk's `free_bytes` and the size of the keys with their history, and returns
-    /// whether the learner can accept more writes. The learner reserves space for one checkpoint,
-    /// and for one move of values into value files.
+    /// whether the learner can accept more writes. The learner keeps enough space free to write one
+    /// checkpoint, and to copy old values into value files once.
     pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
         let volumes: u64 = self.start().volumes.iter().map(|value_file| value_file.bytes).sum();
         self.usage = DiskUsage {
@@ -142,7 +143,7 @@ impl<S: Storage> LogFile<S> {
         Ok((self, marks))
     }
 
-    /// Returns whether the disk has space for `entries`. If not, the host must keep them and try
+    /// Returns whether the disk has space for `entries`. If not, the caller must keep them and try
     /// again later.
     pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
         self.journal.has_space_for_commands(entries.iter().map(entry_bytes_upper_bound).sum())
@@ -158,9 +159,9 @@ impl<S: Storage> LogFile<S> {
         self.journal.has_next_segment()
     }
 
-    /// Returns for how many segments old key-value writes are kept. They let a lagging learner
-    /// catch up without a transfer of the whole state, so keeping more bytes than that transfer has
-    /// would be pointless.
+    /// Returns how many segments of old key-value writes to keep. These writes let a lagging
+    /// learner catch up without downloading the whole state, so keeping more bytes than the state
+    /// has would be pointless.
     pub(super) fn kv_write_segments_to_keep(&self) -> u64 {
         match self.usage.state_transfer_bytes {
             _ if self.usage.is_disk_nearly_full => 0,
@@ -171,16 +172,16 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns whether disk space requires a snapshot (a cut) before the next regular checkpoint.
-    /// Slots can be deleted only before a cut. So the cut allows deleting old key-value writes, or
-    /// lets a newly configured retention limit free space at once.
+    /// Returns whether to take a snapshot now for the sake of disk space, before the next regular
+    /// checkpoint. Slots can be deleted only up to a snapshot. So the snapshot allows deleting old
+    /// key-value writes, or lets a newly configured retention limit free space at once.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
         let DiskUsage { keys_bytes, is_disk_nearly_full, capacity_bytes, .. } = self.usage;
-        // The number of bytes by which the log must have grown since the last cut.
+        // The number of bytes by which the log must have grown since the last snapshot.
         let growth_bytes_min = match (self.would_moving_start_free_space(here), is_disk_nearly_full)
         {
             (true, true) => keys_bytes / LOW_SPACE_CUT_SPACING_DIVISOR,
-            // There is no hurry: a regular checkpoint will make the cut.
+            // There is no hurry: the next regular checkpoint will also be kept as a snapshot.
             (true, false) => return false,
             (false, true) => keys_bytes * TARGET_CUTS_ON_FULL_DISK,
             (false, false) => capacity_bytes

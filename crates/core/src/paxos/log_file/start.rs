@@ -1,4 +1,5 @@
-//! Where a learner's log begins: a cut, and the value files with the list's values from before it.
+//! Where a learner's log begins: a snapshot point (a cut), and the value files that keep the list's
+//! values from before it.
 //!
 //! The checkpoint contains the start too. The separate file `start` lets the start move without a
 //! new checkpoint, and the later of the two applies. The file, and a transfer that has value files,
@@ -19,8 +20,8 @@ use super::{Cut, Mark, ValueFile};
 use crate::paxos::codec::snapshot::LogStartBytes;
 use crate::types::{Index, Slot};
 
-/// The first bytes of an encoded start. No checkpoint begins with them, so a receiver can tell
-/// whether a transfer begins with a start or with its snapshot.
+/// The first bytes of an encoded `LogStart`. No checkpoint begins with them, so a learner that
+/// receives a snapshot can tell whether a `LogStart` and value files precede it.
 const MAGIC: [u8; 8] = *b"PXSTART1";
 
 /// The size of the header: the magic number, the length of the body, and the checksum of the body.
@@ -30,10 +31,10 @@ pub(super) const HEADER_BYTES: usize = 16;
 /// may be kept in value files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogStart {
-    /// The cut after which the log has all slots. Its slot is 0 if no slot is deleted.
+    /// The snapshot point after which the log has all slots. Its slot is 0 if no slot is deleted.
     pub cut: Cut,
-    /// The value files and holes, in ascending order. Together they cover all values from the first
-    /// retained value to the cut.
+    /// The value files in ascending order, with a placeholder (a hole) for each range of lost
+    /// values. Together they cover all values from the first retained value to `cut`.
     pub volumes: Arc<[ValueFile]>,
 }
 
@@ -48,7 +49,8 @@ impl LogStart {
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
         let place = |start: &Self| (start.cut.slot, start.deleted_index());
-        // A repair changes only the value files, and gives the new files higher numbers.
+        // Two starts at the same place differ only after a repair. The repaired one has new value
+        // files, with higher numbers.
         let newest = |start: &Self| start.volumes.iter().map(|value_file| value_file.number).max();
         place(self) < place(other)
             || place(self) == place(other)
@@ -56,7 +58,7 @@ impl LogStart {
                 && newest(self) < newest(other)
     }
 
-    /// Returns the holes among the value files.
+    /// Returns the holes: the placeholders among the value files that stand for lost values.
     pub fn holes(&self) -> impl Iterator<Item = &ValueFile> {
         self.volumes.iter().filter(|value_file| value_file.is_hole())
     }
@@ -87,15 +89,16 @@ impl LogStart {
         [&MAGIC[..], &length.to_le_bytes(), &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
-    /// Returns the total length of the encoded start that begins with `header`. `None` if `header`
-    /// is too short or lacks the magic number.
+    /// Returns the total length of the encoded `LogStart` that begins with `header`. `None` if
+    /// `header` is too short or lacks the magic number.
     pub(super) fn length_of(header: &[u8]) -> Option<usize> {
         let length = u32::from_le_bytes(*header.strip_prefix(&MAGIC)?.first_chunk()?);
         usize::try_from(length).ok()?.checked_add(HEADER_BYTES)
     }
 
-    /// Decodes the bytes that [`Files::write_start`](super::Files::write_start) has stored. Only
-    /// the slot and the index of the cut are stored. Returns `None` if the bytes are damaged.
+    /// Decodes the bytes that [`Files::write_start`](super::Files::write_start) has stored. Of the
+    /// field `cut`, only the slot and the index are stored. Returns `None` if the bytes are
+    /// damaged.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (header, body) = bytes.split_at_checked(HEADER_BYTES)?;

@@ -1,8 +1,8 @@
 //! A *transfer*: the bytes that a learner sends to another learner that needs deleted slots.
 //!
 //! A transfer is the concatenation of the encoded [`LogStart`], the value files that it lists, and
-//! the snapshot at its cut. Without value files, it is the snapshot alone, as in earlier format
-//! versions.
+//! the snapshot at which the log begins. Without value files, it is the snapshot alone, as in
+//! earlier format versions.
 //!
 //! The sender reads these bytes from its files, or generates them from its current state
 //! (`stream`). The receiver verifies the whole transfer (`reception`) before it drops its own
@@ -22,14 +22,15 @@ use crate::types::{Epoch, FormatVersion, Index, Slot};
 /// The size of each read of a snapshot, in bytes.
 const SNAPSHOT_READ_BYTES: usize = 1 << 20;
 
-/// Where the sender finds a part of a transfer.
+/// Where the sender finds the bytes for one part of the data that it sends to another learner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransferSource {
-    /// The part is in the encoded start. These are its bytes from the requested offset to its end.
+    /// The part is in the encoded `LogStart`. The variant holds its bytes from the requested offset
+    /// on.
     Start(Bytes),
     /// The part is in this value file, at this offset.
     Volume(Generation, u64),
-    /// The part is in the snapshot at the cut, at this offset.
+    /// The part is in the snapshot at which the log begins, at this offset.
     Snapshot(u64),
 }
 
@@ -43,8 +44,8 @@ impl LogStart {
         value_file.into_iter().chain([FileId::Snapshot(self.cut)])
     }
 
-    /// Returns where the sender finds the byte at `offset` of the transfer, and the offset in the
-    /// transfer at which the snapshot begins.
+    /// Returns two things: where the sender finds the byte at `offset` of the transfer, and the
+    /// offset in the transfer at which the snapshot begins.
     #[must_use]
     pub fn source_of(&self, offset: u64) -> (TransferSource, u64) {
         let head = Bytes::from(if self.volumes.is_empty() { Vec::new() } else { self.to_bytes() });
@@ -76,7 +77,8 @@ pub(super) fn reader_of(bytes: &Bytes) -> impl ReadAt {
     }
 }
 
-/// The layout of a transfer that was received and verified. Pass it to [`LogFile::unpack`].
+/// Describes the snapshot and the value files that were received from another learner and verified.
+/// Pass it to [`LogFile::unpack`].
 #[derive(Debug)]
 pub struct Transfer {
     /// The sender's value files, each with the offset in the transfer at which it begins.
@@ -87,14 +89,15 @@ pub struct Transfer {
     pub(super) loaded_state: Option<Box<Checkpoint>>,
 }
 
-/// One item of the list in a transfer: an entry with values, or a hole.
+/// One item in the received value files: an entry with values, or a range of values that are
+/// missing (a hole).
 #[derive(Clone, Copy)]
 enum ListItem<'a> {
     Entry(&'a StoredEntry),
     Hole(ValueFile),
 }
 
-/// The state with which a learner continues after a transfer.
+/// The state that a learner has received from another learner, and with which it continues.
 #[derive(Debug)]
 pub struct Unpacked {
     pub(in crate::paxos) epoch: Epoch,
@@ -130,7 +133,8 @@ impl Transfer {
         transfer.verify(slot, &log, read)
     }
 
-    /// Turns each value file that begins in the byte range `dropped` into a hole.
+    /// Marks each value file that begins in the byte range `dropped` as missing (a hole), because
+    /// the receiver has not stored it.
     pub(super) fn with_holes_in(mut self, dropped: &Range<u64>) -> Self {
         for (_, value_file) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
             value_file.bytes = 0;
@@ -138,8 +142,8 @@ impl Transfer {
         self
     }
 
-    /// Returns the transfer if its snapshot, the state `log`, is at `slot`, and its value files
-    /// match the list in that state.
+    /// Verifies the received data. `log` is the decoded snapshot. Returns `None` unless it is at
+    /// `slot`, and the value files match its list of values.
     pub(super) fn verify(self, slot: Slot, log: &StateMachine, read: &impl ReadAt) -> Option<Self> {
         let mut values = ListCheck::before(log);
         let checked = self.visit_list_items(read, |item| {
@@ -154,7 +158,7 @@ impl Transfer {
     }
 
     /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
-    /// `None` if the encoded start is damaged or cannot be read.
+    /// `None` if the leading `LogStart` is damaged or cannot be read.
     pub(super) fn read_layout(read: &impl ReadAt) -> Option<Self> {
         let mut transfer = Self { volumes: Vec::new(), snapshot_offset: 0, loaded_state: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
@@ -193,7 +197,8 @@ impl Transfer {
         }
     }
 
-    /// Passes the entries of all value files, and the holes between them, to `visit`, in order.
+    /// Passes the entries of all value files to `visit`, in order, along with the ranges of missing
+    /// values (holes) between them.
     fn visit_list_items(
         &self,
         read: &impl ReadAt,
@@ -220,15 +225,16 @@ impl Transfer {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns the byte range of an incoming transfer that the caller should not store. If the disk
-    /// is too full for a second copy of the list, the range covers the value files whose values
-    /// this learner already has. Those files are recorded as holes, which a repair fills from the
-    /// learner's old files.
+    /// Returns the byte range of an incoming transfer that the caller should not store, if the disk
+    /// is too full for a second copy of the list of values. The range covers the value files whose
+    /// values this learner already has. They are recorded as missing, and a repair restores them
+    /// from the learner's old files.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
         let Transfer { volumes, snapshot_offset, .. } = Transfer::read_layout(read)?;
-        // Holes need format version 8. That version is also in force if the quarantined files have
-        // salted batches, which only version 8 and later write.
+        // Values can be recorded as missing only from format version 8 on. The quarantined files
+        // can prove that version too, if their batch headers have a salt (a random marker), which
+        // earlier versions do not write.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
         let own = self.start().deleted_index().next()
             ..=in_log.max(self.repairs.last_quarantined_index())?;
@@ -245,7 +251,7 @@ impl<S: Storage> LogFile<S> {
     /// takes effect until [`LogFile::restore`], which must follow. No background job may be
     /// running.
     ///
-    /// The transfer is read front to back, so the host may free the bytes that were read.
+    /// The transfer is read front to back, so the caller may free the bytes that were read.
     ///
     /// # Errors
     /// When the disk returns an error, or the keys cannot be read.
@@ -264,9 +270,10 @@ impl<S: Storage> LogFile<S> {
         let state = transfer.decode_snapshot(Decoder::default(), read)?;
         let deleted =
             volumes.first().map_or(state.log.index(), |value_file| value_file.first.previous());
-        // The sender may have deleted values that this learner keeps. They become a hole, which
-        // this learner's old files fill. That works only if its own values reach up to the
-        // sender's; otherwise no learner could fill the rest.
+        // The sender may have deleted old values that this learner keeps. Record them as missing (a
+        // hole), so that a repair restores them from this learner's old files. Do that only if this
+        // learner has all values up to the sender's first one. Otherwise no learner could supply
+        // the rest.
         if self.keeps_all_values
             && deleted <= self.index
             && state.log.format() >= FormatVersion::REPAIRS

@@ -29,19 +29,21 @@ const BATCHES_PER_FILE_MIN: usize = 4;
 /// The approximate size of an entry without its commands, in bytes.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// Describes a value file, which holds old values of the list, or a hole in place of such a file. A
-/// value file has at least one value, and never changes.
+/// Describes a value file, which holds old values of the list from deleted slots. It can also
+/// describe a *hole*: a range of lost values, which has no file. A value file has at least one
+/// value, and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValueFile {
     /// The number of the file. A file that was written later has a higher number.
     pub number: u64,
-    /// The slot of the first value. For a hole, a lower bound for that slot.
+    /// The slot of the first value. If the values are lost (a hole), this is a lower bound for that
+    /// slot.
     pub slot: Slot,
     /// The index of the first value.
     pub first: Index,
     /// The index of the last value.
     pub last: Index,
-    /// The length of the file in bytes, or 0 for a hole.
+    /// The length of the file in bytes. 0 marks a hole: the values are lost, and there is no file.
     pub bytes: u64,
     /// When the last value was delivered, in milliseconds since 1970.
     pub at_ms: u64,
@@ -55,15 +57,15 @@ impl ValueFile {
         generation.get().checked_sub(VALUE_FILE_BIT)
     }
 
-    /// Returns the mark of the file's first value.
+    /// Returns the position of the file's first value, as an entry for the log's index.
     #[must_use]
     pub const fn mark(&self) -> Mark {
         let position = Position { generation: self.generation(), offset: 0 };
         Mark { slot: self.slot, index: self.first, position }
     }
 
-    /// Returns the generation that stands for the value file with this number, in positions and
-    /// batch headers.
+    /// Returns the `Generation` (the id of a log file) under which positions and batch headers
+    /// refer to the value file with this number.
     #[must_use]
     pub const fn generation_of(number: u64) -> Generation {
         Generation::new(VALUE_FILE_BIT | number)
@@ -80,8 +82,8 @@ impl ValueFile {
         Self::generation_of(self.number)
     }
 
-    /// Returns a hole for the values after the index `after`, up to and including `last`. `None` if
-    /// that range has no values.
+    /// Returns a hole, which marks the values after the index `after`, up to and including `last`,
+    /// as lost. `None` if that range has no values.
     ///
     /// The values must be in slots after `slot`, and not newer than `at_ms`. The hole gets its
     /// number later, from [`Packer::numbered_hole`].
@@ -132,7 +134,7 @@ pub struct Packer {
     /// The size at which a value file is full.
     target_file_bytes: usize,
     next_number: u64,
-    /// The value files that were written, and the holes between them.
+    /// The value files that were written, and the ranges of lost values (holes) between them.
     written_files: Vec<ValueFile>,
     /// The value file that is being filled.
     open_file: Option<ValueFile>,
@@ -193,7 +195,8 @@ impl Packer {
         Some((value_file, std::mem::take(&mut self.open_file_bytes)))
     }
 
-    /// Ends the current value file and adds `hole` after it. Does nothing for `None`.
+    /// Ends the current value file and appends `hole`, a range of lost values. Does nothing for
+    /// `None`.
     pub(super) fn add_hole(
         &mut self,
         files: &mut impl Files,
@@ -206,7 +209,8 @@ impl Packer {
         Ok(())
     }
 
-    /// Returns a hole that covers the range of `value_file`, with the next unused number.
+    /// Returns a hole that marks the values of `value_file` as lost. The hole gets the next unused
+    /// file number.
     pub(super) const fn numbered_hole(&mut self, value_file: ValueFile) -> ValueFile {
         self.next_number += 1;
         ValueFile { number: self.next_number - 1, bytes: 0, ..value_file }
@@ -221,6 +225,7 @@ impl Packer {
         Ok(std::mem::take(&mut self.written_files))
     }
 
+    /// Encodes the buffered entries as one batch of the open file.
     fn end_batch(&mut self) {
         if let Some(value_file) = self.open_file.filter(|_| !self.batch.is_empty()) {
             self.open_file_bytes.extend_from_slice(&batch_of(value_file.generation(), &self.batch));

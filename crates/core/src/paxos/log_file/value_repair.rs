@@ -1,5 +1,5 @@
-//! The background job that repairs the values of a log, by filling holes with intact entries from
-//! any source.
+//! The background job that restores lost values of a log. It fills each range of lost values (a
+//! hole) with intact entries from any source.
 //!
 //! Learners end their files at different slots, so they cannot repair each other block by block.
 //! Instead, every repair first declares the affected values a hole:
@@ -50,17 +50,22 @@ pub(super) enum FinalWrite {
 /// A repair job. It reads its `sources` one per step, and then writes its `final_write`.
 #[derive(Debug)]
 pub(super) struct ValueRepair {
-    /// The cut at which the log begins after the repair.
+    /// The snapshot point at which the log begins after the repair.
     pub(super) cut: Cut,
-    /// The value files and holes that the log will have, updated as holes are filled.
+    /// The value files that the log will have, with placeholders (holes) for the values that are
+    /// still lost. Updated as values are recovered.
     pub(super) volumes: Vec<ValueFile>,
     /// Whether `volumes` differ from those of the log.
     pub(super) have_value_files_changed: bool,
+    /// The files and fetched entries that are still to be searched for lost values.
     pub(super) sources: VecDeque<RepairSource>,
     pub(super) final_write: FinalWrite,
+    /// Writes the recovered values into new value files.
     pub(super) packer: Packer,
+    /// The indices that the list has skipped. They have no values, and do not count as lost.
     pub(super) gaps: Gaps,
-    /// The salt that the next segment to be read is expected to have.
+    /// The salt (the random marker in batch headers) that the next segment to be read is expected
+    /// to have.
     pub(super) salt: Option<Salt>,
     /// The log's epoch, by which files from another cluster are recognized.
     pub(super) epoch: Option<EpochId>,
@@ -69,13 +74,14 @@ pub(super) struct ValueRepair {
     pub(super) findings: RepairFindings,
 }
 
-/// The findings of a repair about its sources, for the log to record when the job finishes.
+/// What a repair job has learned about the files that it has read. The log records this when the
+/// job finishes.
 #[derive(Debug, Default)]
 pub(super) struct RepairFindings {
     /// The replaced files that were quarantined, because some of their values are still missing.
     pub(super) replaced_and_quarantined: Vec<Generation>,
-    /// The quarantined files that were read, each with the ranges of its slots that do not directly
-    /// continue the log yet.
+    /// The quarantined files that were read. Each comes with the ranges of its slots that cannot be
+    /// delivered yet, because they do not directly follow the end of the log.
     pub(super) read_with_later_slots: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
     /// The replaced files that were quarantined without being read.
     pub(super) quarantined_unread: Vec<Generation>,
@@ -85,13 +91,14 @@ pub(super) struct RepairFindings {
     pub(super) slots: Vec<StoredEntry>,
 }
 
-/// The range that a quarantined file may cover: its indices, with one more on each side, and the
-/// slot after its last slot.
+/// The data that a quarantined file may contain: its list indices, with one more on each side, and
+/// the slot after its last slot.
 ///
-/// The margin is needed because a lost end can look like the real end of a file. The file is kept
+/// The margin is needed because a file that has lost its end can look complete. So the file is kept
 /// until the log has the neighbouring data too.
 #[derive(Debug)]
 pub(super) struct QuarantinedRange {
+    /// The list indices in the file, with one more on each side.
     pub(super) indices: RangeInclusive<Index>,
     /// The slot after the last slot that was read from the file.
     pub(super) slot_after_last: Slot,
@@ -147,7 +154,8 @@ impl ValueRepair {
         }
     }
 
-    /// Fills holes from one source, and quarantines a replaced file that may still be needed.
+    /// Recovers lost values from one source. If the source is a file that this repair replaces, and
+    /// some of its values are still missing, moves that file into quarantine.
     fn read_source(
         &mut self,
         source: RepairSource,
@@ -215,7 +223,8 @@ impl ValueRepair {
     }
 
     /// Splits the `entries` of a quarantined file into runs of consecutive slots. The run that
-    /// continues the log is kept for delivery. Of the other runs, only the ranges are recorded.
+    /// directly follows the end of the log is kept, for the learner to deliver. For the other runs,
+    /// only their ranges of slots are recorded.
     fn record_slot_runs(&mut self, file: Generation, entries: &[StoredEntry]) {
         let mut later = Vec::new();
         for run in entries.chunk_by(|one, next| one.slot.next() == next.slot) {
@@ -229,7 +238,7 @@ impl ValueRepair {
         self.findings.read_with_later_slots.push((file, later));
     }
 
-    /// Writes each of the `entries` that belongs in a hole into a new value file. The entries must
+    /// Writes those `entries` whose values the log has lost into new value files. The entries must
     /// be in ascending order.
     fn fill_holes(
         &mut self,
@@ -248,8 +257,9 @@ impl ValueRepair {
         Ok(())
     }
 
-    /// Fills `hole` from `entries`, and returns the value files and smaller holes that replace it.
-    /// `None` if no entry belongs in the hole.
+    /// Restores the lost values in `hole` from `entries`. Returns what replaces the hole: new value
+    /// files, and smaller holes for the values that are still missing. `None` if no entry belongs
+    /// in the hole.
     fn fill_hole(
         &mut self,
         files: &mut impl Files,

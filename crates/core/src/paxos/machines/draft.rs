@@ -1,7 +1,8 @@
-//! Computes the next table of machines and the next members from a member call.
+//! Computes the next table of machines and the next members from an administrator's request, such
+//! as adding or removing a machine.
 //!
 //! This module only applies the rules of the table. The leader then checks that the new members are
-//! reachable, and proposes the result in a seal.
+//! reachable, and proposes the result in the command that ends the epoch (the seal).
 
 use super::{CallRefusal, FileEdit, MemberCall, NewMachine, edit};
 use crate::paxos::proposer::Members;
@@ -12,7 +13,8 @@ use crate::types::{Epoch, FormatVersion};
 /// The highest machine number that a configuration file accepts.
 const MACHINE_NUMBER_MAX: u64 = 999_999;
 
-/// The table and the members of the next epoch, before the leader has contacted these members.
+/// The planned table of machines and members of the next epoch, before the leader has contacted
+/// these members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::paxos) struct MembershipDraft {
     pub(in crate::paxos) table: Table,
@@ -91,7 +93,8 @@ impl MembershipDraft {
         if self.members.acceptors.is_empty() || self.members.learners.is_empty() {
             return Err(CallRefusal::LastMember);
         }
-        // Drop each old address that is now the current address of some machine.
+        // A machine that is moving keeps its old address in `former`. Drop that address if it is
+        // now the current address of some machine.
         let taken: Vec<_> =
             self.table.entries.iter().map(|entry| entry.machine.address.clone()).collect();
         for entry in &mut self.table.entries {
@@ -101,7 +104,8 @@ impl MembershipDraft {
         Ok(())
     }
 
-    /// Removes the old addresses of moving machines, if the `format` in force cannot store them.
+    /// Drops the former addresses of machines that are changing their address, if the cluster's
+    /// `format` version cannot store them.
     pub(in crate::paxos) fn limit_to_format(&mut self, format: Option<FormatVersion>) {
         if format < Some(FormatVersion::OPEN_MOVES) {
             self.table.entries.iter_mut().for_each(|entry| entry.former = None);
@@ -132,7 +136,8 @@ impl MembershipDraft {
         // newest one.
         let template = new.replaces.map_or(table.entries.last(), |number| table.numbered(number));
         let Entry { machine: template, replaces, .. } = template.ok_or(CallRefusal::NotFound)?;
-        // The replaced machine may itself still wait to replace others.
+        // The replaced machine may itself be waiting to replace other machines. The new machine
+        // takes over those replacements.
         let replaces =
             new.replaces.map_or(Vec::new(), |number| [&replaces[..], &[number]].concat());
         if table.at(&new.address).is_some_and(|entry| Some(entry.machine.number) != new.replaces) {
@@ -169,8 +174,8 @@ impl MembershipDraft {
         let entry = self.entry_mut(id)?;
         if !std::mem::replace(&mut entry.has_started, true) {
             entry.machine.member_name = name.map(str::to_owned);
-            // The new machine listens at this address, so a predecessor with the same address has
-            // certainly stopped.
+            // Remove any machine that conflicts with this one. The new machine listens at this
+            // address, so a predecessor with the same address has certainly stopped.
             let machine = entry.machine.clone();
             self.remove_machines(|other| other.clashes_with(&machine));
         }
@@ -180,7 +185,8 @@ impl MembershipDraft {
     /// Applies an edit of the configuration file.
     ///
     /// If the edit also adds machines, a deleted machine stays until a new one is promoted in its
-    /// place. It is removed at once only if it clashes with one of the new lines.
+    /// place. It is removed at once only if it conflicts with a machine that the edit adds or
+    /// changes.
     fn apply_file_edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
         // Validate the edit again, because machines with an older binary may agree on an invalid
         // one.
@@ -214,8 +220,9 @@ impl MembershipDraft {
                 });
             }
         }
-        // If the edit adds machines, the remaining deleted ones are removed when the first new
-        // machine is promoted. Otherwise they are removed now.
+        // If the edit adds machines, the first new one also replaces the deleted machines that are
+        // left in `leaving`. They are removed when it is promoted. If the edit adds none, remove
+        // them now.
         match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove_machines(is_deleted),
@@ -232,7 +239,8 @@ impl MembershipDraft {
             free.push(entry.machine.nodes);
             removed.push(entry);
         }
-        // A file may reuse a removed number, and that machine must not be replaced by mistake.
+        // Cancel pending replacements of the removed machines. A configuration file may reuse such
+        // a number for a new machine, which must not be replaced by mistake.
         for entry in entries {
             entry
                 .replaces

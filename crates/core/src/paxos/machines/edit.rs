@@ -1,9 +1,9 @@
-//! Derives an edit of the table from a changed configuration file or changed flags, and validates
-//! it.
+//! Derives an edit of the table of machines from a changed configuration file or changed flags, and
+//! validates it.
 //!
-//! Files may lag behind the table, so only the difference between two files is an edit. An edit
-//! applies completely or not at all. Otherwise an old file could remove a healthy machine, while
-//! the line that should replace it is refused.
+//! A configuration file may lag behind the table, so only the difference between two versions of
+//! the file is an edit. An edit applies completely or not at all. Otherwise an old file could
+//! remove a healthy machine, while the entry that should replace it is refused.
 
 use super::{FileEdit, NamedAddress, find_machine};
 use crate::types::machines::{Entry, Machine, Table};
@@ -14,19 +14,21 @@ use crate::types::planted::{Bug, planted};
 pub struct File {
     /// The machines that the file lists, one *line* for each.
     pub lines: Vec<Machine>,
-    /// The numbers of the machines that the file's new lines replace. They are named explicitly,
-    /// because the previous file may not have listed them.
+    /// The numbers of the machines that the new entries in this file replace. They are named
+    /// explicitly, because the previous version of the file may not have listed them.
     pub replaced: Vec<u64>,
 }
 
-/// Why a line of the file cannot be applied to the table. One such line invalidates the whole edit.
+/// Why a machine's entry (a line) in the configuration file cannot be applied to the table of
+/// machines. One such line invalidates the whole edit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VoidLine {
     /// The line conflicts with another machine. Holds the names of both.
     #[error("{0} has the name, the ids or the address of {1}")]
     Clash(String, String),
-    /// The line brings back a removed machine, while the same edit deletes a machine that was added
-    /// through the API. This suggests an old file. Holds the names of both machines.
+    /// The entry brings back a removed machine, while the same edit deletes a machine that was
+    /// added through the API. This suggests an outdated configuration file. Holds the names of both
+    /// machines.
     #[error("{0} has left, and would push out the newer {1}")]
     Older(String, String),
     /// The line changes the node ids of a machine, which are permanent.
@@ -44,7 +46,8 @@ impl From<&[Machine]> for File {
     }
 }
 
-/// Adds the differences between the previous lines `before` and the new `file` to `edit`.
+/// Compares the machines of the new configuration `file` with those of its previous version,
+/// `before`, and adds the differences to `edit`.
 pub(super) fn add_file_changes(
     edit: &mut FileEdit,
     table: &Table,
@@ -53,8 +56,8 @@ pub(super) fn add_file_changes(
 ) {
     let is_new = |line: &Machine| line.number > table.last_number;
     let has_new = file.lines.iter().any(is_new);
-    // If the file no longer lists the new machine of a pending replacement, the old machine's
-    // pending deletion is withdrawn too.
+    // The previous file added a machine that this file no longer lists, so a replacement was
+    // withdrawn. Withdraw the pending deletion of the old machine too.
     if !has_new && before.iter().any(is_new) {
         edit.retain(|_, line| line.is_some());
     }
@@ -69,9 +72,11 @@ pub(super) fn add_file_changes(
         let address =
             match (find_machine(before, line.number), machine_after_edit(edit, table, line.number))
             {
-                // A change in the line of a removed machine does not bring it back.
+                // This machine was removed from the cluster. Editing its entry in the file does not
+                // bring it back.
                 (Some(_), None) => continue,
-                // A change of another field must not bring back an old address from a lagging file.
+                // The edit changed another field than the address. Keep the current address,
+                // because the file may still have an outdated one.
                 (Some(old), Some(current)) if old.address == line.address => &current.address,
                 (Some(_) | None, _) => &line.address,
             };
@@ -94,8 +99,8 @@ pub(super) fn machines_moved_by_list(
 ) -> Option<Vec<Machine>> {
     let named = |name: &str| machines.iter().rfind(|machine| machine.etcd_name() == name);
     let is_listed = |machine: &Machine| list.iter().any(|(name, _)| name == machine.etcd_name());
-    // Detect a shift: the list gives an unknown name to the address of a known machine, and lists
-    // that machine's own name too.
+    // Detect names that have shifted between members. The list then gives a known machine's address
+    // to an unknown name, although that machine's own name is listed too.
     let renames = |(name, address): &NamedAddress| {
         named(name).is_none()
             && machines.iter().any(|machine| machine.address.is(address) && is_listed(machine))
@@ -119,8 +124,8 @@ pub(super) fn machine_after_edit<'e>(
     edit.get(&number).and_then(Option::as_ref).or(table.numbered(number).map(|it| &it.machine))
 }
 
-/// Removes from `edit` the changes that `table` already has, and the deletions that a pending
-/// replacement will make.
+/// Removes from `edit` the changes that `table` already has. Also removes the deletion of each
+/// machine that is already due to be replaced by a new one.
 pub(super) fn drop_applied_changes(edit: &mut FileEdit, table: &Table) {
     edit.retain(|number, line| {
         line.as_ref() != table.numbered(*number).map(|entry| &entry.machine)
@@ -130,7 +135,8 @@ pub(super) fn drop_applied_changes(edit: &mut FileEdit, table: &Table) {
     edit.retain(|number, line| line.is_some() || !leaving.contains(number));
 }
 
-/// Returns the lines of `edit` that cannot be applied to `table`, as machine number and reason.
+/// Returns the machine entries of `edit` that cannot be applied to `table`, as machine number and
+/// reason.
 pub(super) fn invalid_edit_lines(edit: &FileEdit, table: &Table) -> Vec<(u64, VoidLine)> {
     edit.values()
         .flatten()
@@ -143,9 +149,9 @@ fn why_line_is_invalid(line: &Machine, edit: &FileEdit, table: &Table) -> Option
     let name = line.name.clone();
     let was_removed = table.has_removed(line.number);
     let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {
-        // The edit deletes this machine, so a new line may take its place. But the line of an
-        // already removed machine may not. It comes from an old file, which lists the predecessor
-        // instead of its successor.
+        // The edit deletes this machine, so a new entry may take its place. The exception is the
+        // entry of a machine that was removed earlier: it comes from an outdated file, which still
+        // lists the predecessor of this machine.
         Some(None) => was_removed && machine.clashes_with(line) && !planted(Bug::OldLineEvicts),
         Some(Some(moved)) => moved.clashes_with(line),
         None => machine.clashes_with(line),

@@ -10,7 +10,7 @@ use crate::types::{Epoch, EpochId};
 
 /// What a process has learned about its machine's membership in the cluster.
 ///
-/// The host reports every epoch that it sees through the `on_` methods, and consults
+/// The process reports every epoch that it sees through the `on_` methods, and consults
 /// [`Life::refusal`] before it serves a caller.
 #[derive(Debug, Clone, Default)]
 pub struct Life {
@@ -19,7 +19,9 @@ pub struct Life {
     /// Whether the machine was a member of some epoch of this cluster. If the epoch has no table of
     /// machines, only this flag distinguishes a removed machine from one that is still joining.
     was_member: bool,
-    /// The epoch of the last authenticated peer whose table lists this machine's address.
+    /// The epoch of the last authenticated peer that has this machine's address in its table of
+    /// machines. If that epoch belongs to another cluster, this machine may have formed a second
+    /// cluster by accident.
     peer_epoch_listing_this_machine: Option<EpochId>,
     refusal: Option<ServiceRefusal>,
 }
@@ -30,8 +32,8 @@ pub struct Life {
 pub enum ServiceRefusal {
     /// The machine was removed. This lasts until a later epoch includes the machine again.
     Removed,
-    /// The machine has formed a new cluster although an older one lists it. This lasts until the
-    /// process exits.
+    /// The machine has formed a new cluster, although it is still a member of an older cluster.
+    /// This lasts until the process exits.
     SecondCluster,
 }
 
@@ -90,9 +92,9 @@ impl Life {
         self.refuse_if_second_cluster();
     }
 
-    /// Records the epoch that the local acceptor has found on its disk. Only a member stores a
-    /// first epoch, so the machine was a member. A removal is thus detected after a restart, even
-    /// without a table.
+    /// Records the epoch that the local acceptor has found on its disk. Only members store an epoch
+    /// there, so this machine was a member. This lets it detect its removal after a restart, even
+    /// if the epoch has no table of machines.
     pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         self.on_epoch(own, epoch);
         self.was_member = true;
@@ -123,8 +125,9 @@ impl Life {
         }
     }
 
-    /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it. The
-    /// peer's call and the formation can happen in either order, so both run this check.
+    /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it as a
+    /// member. A peer of that cluster can connect before or after the formation, so both events run
+    /// this check.
     fn refuse_if_second_cluster(&mut self) {
         let both = self.epoch.as_ref().zip(self.peer_epoch_listing_this_machine);
         if self.may_be_second_cluster()

@@ -1,9 +1,10 @@
 //! The local member table: one machine's copy of the table of machines, plus its pending changes.
 //!
-//! The table in the epoch is not enough to decide whom a machine connects to. An edit of the file
-//! needs connections before the cluster can apply it, and a machine that is moving may still run at
-//! its old address. So each machine combines the newest table that it knows, the changes of its
-//! file since, and the old addresses of machines that have not responded at their new ones.
+//! The table in the epoch is not enough to decide whom a machine connects to. An edit of the
+//! configuration file needs connections before the cluster can apply it, and a machine that is
+//! changing its address may still run at the old one. So each machine combines three things: the
+//! newest table that it knows, the later changes to its configuration file, and the old addresses
+//! of machines that have not responded at their new ones.
 
 use std::collections::BTreeMap;
 
@@ -18,18 +19,22 @@ use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, NodeId};
 
-/// The local member table, which decides whom a machine dials and admits.
+/// One machine's copy of the table of machines, with its pending changes. It decides which machines
+/// this one connects to, and which connections it accepts.
 ///
-/// The host reports new epochs, files, flags and completed moves through the `on_` methods, and
-/// then reads the result from [`LocalMemberTable::machines`]. It keeps [`LocalMemberTable::epoch`]
-/// and [`LocalMemberTable::notes`] on disk, and restores them with [`LocalMemberTable::stored`].
+/// The caller reports new epochs, configuration files, flags and completed address changes through
+/// the `on_` methods, and then reads the result from [`LocalMemberTable::machines`]. It keeps
+/// [`LocalMemberTable::epoch`] and [`LocalMemberTable::notes`] on disk, and restores them with
+/// [`LocalMemberTable::stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalMemberTable {
     epoch: Epoch,
+    /// The table of machines in `epoch`.
     table: SealedTable,
+    /// This machine's own additions to the table, which are stored on disk with the epoch.
     notes: Notes,
-    /// The current configuration file and its invalid line, if the file was refused. A later epoch
-    /// may make the file valid.
+    /// The current configuration file, if it was refused, with the machine entry that made it
+    /// invalid. A later epoch may make the file valid.
     refused_file: Option<(File, VoidLine)>,
 }
 
@@ -39,10 +44,11 @@ pub struct Notes {
     /// The local machine. It is stored separately, because it still needs its ports after its
     /// removal from the table.
     own: Machine,
-    /// The machines in the last configuration file that was accepted. Only a difference from this
-    /// list counts as an edit, so an unchanged file may lag behind the table forever.
+    /// The machines in the last configuration file that was accepted. Only a difference from these
+    /// counts as an edit, so an unchanged file may lag behind the table of machines forever.
     file: Vec<Machine>,
-    /// The changes of the file or flags that the table does not have yet.
+    /// The changes in the configuration file or the flags that the cluster's table of machines does
+    /// not have yet.
     edit: FileEdit,
     /// By machine number, the old addresses of machines that have not responded at their new ones
     /// yet.
@@ -74,9 +80,9 @@ impl LocalMemberTable {
         &self.epoch
     }
 
-    /// Returns the messages with which the machine's proposer announces the epoch to the local
-    /// acceptor and learner, at the start and for each new epoch. In an older epoch, these nodes
-    /// may depend on a machine that this table no longer admits.
+    /// Returns the messages that announce the epoch to this machine's own acceptor and learner. The
+    /// proposer sends them at the start and for each new epoch. If these nodes stayed in an older
+    /// epoch, they might wait for a machine that is no longer allowed to connect.
     #[must_use]
     pub fn announcements(&self) -> [Outbound; 2] {
         [
@@ -88,7 +94,7 @@ impl LocalMemberTable {
         ]
     }
 
-    /// The table of the epoch.
+    /// Returns the table of machines in the newest known epoch.
     #[must_use]
     pub fn table(&self) -> &Table {
         &self.table
@@ -106,20 +112,21 @@ impl LocalMemberTable {
         &self.notes.own
     }
 
-    /// The changes of the file that the table does not have.
+    /// Returns the changes in the configuration file that the cluster's table of machines does not
+    /// have yet.
     #[must_use]
     pub const fn edit(&self) -> &FileEdit {
         &self.notes.edit
     }
 
-    /// Returns why the current file was refused, or `None` if it was accepted.
+    /// Returns why the current configuration file was refused, or `None` if it was accepted.
     #[must_use]
     pub fn void_line(&self) -> Option<&VoidLine> {
         self.refused_file.as_ref().map(|(_, line)| line)
     }
 
-    /// Switches to `epoch`, if it is a later epoch of this cluster and has a table. Its changes
-    /// override pending edits of the same machines.
+    /// Switches to `epoch`, if it is a later epoch of this cluster and has a table of machines. If
+    /// that table changes a machine, any pending local edit of the same machine is dropped.
     pub fn on_epoch(&mut self, epoch: &Epoch) {
         let is_later = epoch.number() > self.epoch.number()
             && (epoch.id().shares_cluster(&self.epoch.id()) || planted(Bug::EpochFromStranger));
@@ -130,8 +137,9 @@ impl LocalMemberTable {
         let before = std::mem::replace(&mut self.table, table);
         self.drop_superseded_lines(&before);
         self.update_former_addresses(&dialled);
-        // Copy a moving machine's old address from the table only if this machine has missed the
-        // change that stored it there. Otherwise the local state is more recent.
+        // The table keeps the old address of a machine that is changing its address. Copy it only
+        // if this machine has missed the change that stored it there. Otherwise the local state is
+        // more recent.
         self.copy_former_addresses(|new| {
             before.numbered(new.machine.number).is_none_or(|old| {
                 old.former != new.former && Some(&old.machine.address) != new.former.as_ref()
@@ -157,11 +165,11 @@ impl LocalMemberTable {
         }
     }
 
-    /// Handles a change of the member list in etcd's flags from `before` to `list`. The flags call
-    /// the local member `name`.
+    /// Handles a change of the member list in etcd's flags from `before` to `list`. `name` is the
+    /// local member's name in those flags.
     ///
-    /// Flags can move machines, but never add or remove any. Returns the moved machines, or `None`
-    /// if the list is ignored as invalid.
+    /// Flags can change the addresses of machines, but never add or remove any. Returns the
+    /// machines with a new address, or `None` if the list is ignored as invalid.
     pub fn on_list(
         &mut self,
         name: &str,
@@ -185,21 +193,23 @@ impl LocalMemberTable {
         }
     }
 
-    /// Returns the machines that are moving, with their new addresses. The caller must probe these
-    /// addresses, and report success with [`LocalMemberTable::on_arrived`].
+    /// Returns the machines that are changing their address, with the new addresses. The caller
+    /// must test whether each responds there, and report success with
+    /// [`LocalMemberTable::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
         self.notes.former.keys().filter_map(|number| self.machine_after_edit(*number))
     }
 
-    /// Records that a moving machine has responded at its new address. Its old address is never
-    /// used again.
+    /// Records that a machine has responded at its new address. Its old address is never used
+    /// again.
     pub fn on_arrived(&mut self, machine: &Machine) {
         if self.moving().any(|moving| moving == machine) {
             self.notes.former.remove(&machine.number);
         }
     }
 
-    /// Returns the machines to dial and to admit, including the local one, sorted by number.
+    /// Returns the machines that this one connects to and accepts connections from, sorted by
+    /// number. The local machine is included.
     #[must_use]
     pub fn machines(&self) -> Vec<Machine> {
         let Notes { edit, former, file, .. } = &self.notes;
@@ -207,8 +217,8 @@ impl LocalMemberTable {
         let refused_lines = self.refused_file.iter().flat_map(|(file, _)| &file.lines);
         let started =
             entries.clone().filter(|entry| entry.has_started || planted(Bug::DialBeforeStart));
-        // Include an unstarted machine if the local file lists it. It may have started while this
-        // machine was offline.
+        // Include a machine that the table marks as not started, if the local configuration file
+        // lists it. It may have started while this machine was offline.
         let unstarted = entries.filter(|entry| !entry.has_started).map(|entry| &entry.machine);
         let unstarted = unstarted.filter(|machine| {
             file.iter().chain(refused_lines.clone()).any(|line| line == *machine)
@@ -218,7 +228,8 @@ impl LocalMemberTable {
             edit.values().flatten().chain(unstarted).chain(started.map(|entry| &entry.machine));
         let (moving, mut candidates): (Vec<_>, Vec<_>) =
             lines.cloned().partition(|machine| former.contains_key(&machine.number));
-        // A moving machine is dialled at its old address, unless another machine has that by now.
+        // A machine that is changing its address is still dialled at the old one, unless another
+        // machine has that address by now.
         let at_old_address = |machine: &Machine| {
             Some(Machine { address: former.get(&machine.number)?.clone(), ..machine.clone() })
         };
@@ -238,9 +249,9 @@ impl LocalMemberTable {
         machines
     }
 
-    /// Returns whether `node` may belong to the machine whose number it has presented (`shown`).
-    /// The node id alone is not enough, because a removed machine may come back after its node ids
-    /// were given to another one.
+    /// Returns whether to accept a connection from `node`, which claims to run on the machine with
+    /// the number `shown`. The node id alone is not enough, because a removed machine may come back
+    /// after its node ids were given to another machine.
     #[must_use]
     pub fn accepts(&self, node: NodeId, shown: Option<u64>) -> bool {
         let is_edited = |line: &Machine| line.nodes.contains(&node) && shown == Some(line.number);
@@ -257,8 +268,9 @@ impl LocalMemberTable {
         format_gossip_report(self.epoch.number(), self.edit())
     }
 
-    /// Returns the other machines that have not reported this epoch or a later one. The caller must
-    /// send them the epoch, because they may know no running machine that they could ask.
+    /// Returns the other machines that have not announced this epoch or a later one by gossip. The
+    /// caller must send them the epoch, because they may know no running machine that they could
+    /// ask for it.
     #[must_use]
     pub fn sleepers(&self, reports: &Reports<'_>) -> Vec<Machine> {
         let epoch_of = |machine: &Machine| {
@@ -271,8 +283,8 @@ impl LocalMemberTable {
         if planted(Bug::LeaveSleeperAlone) { Vec::new() } else { machines }
     }
 
-    /// Returns the voting machines that do not report `edit`. Returns an empty list if they are a
-    /// minority.
+    /// Returns the voting machines that have not announced the same `edit` by gossip. Returns an
+    /// empty list if they are a minority, because the edit is then confirmed.
     #[must_use]
     pub fn unconfirmed_by(&self, edit: &FileEdit, reports: &Reports<'_>) -> Vec<&Machine> {
         let machines = self.table.entries.iter().map(|it| &it.machine);
@@ -284,8 +296,8 @@ impl LocalMemberTable {
         )
     }
 
-    /// Returns the call that applies this machine's pending edit, once most voting machines report
-    /// the same edit.
+    /// Returns the request that applies this machine's pending configuration edit to the cluster,
+    /// once a majority of the voting machines announces the same edit by gossip.
     #[must_use]
     pub fn confirmed_edit(&self, reports: &Reports<'_>) -> Option<MemberCall> {
         let is_confirmed = || {
@@ -295,8 +307,8 @@ impl LocalMemberTable {
             .then(|| MemberCall::Edit(self.epoch.number(), self.edit().clone()))
     }
 
-    /// Returns the call that completes a move, if the table still has the old address of a machine
-    /// that is already dialled at its new one.
+    /// Returns the request that completes a machine's change of address. It is due if this machine
+    /// already connects to the new address, but the cluster's table still has the old one too.
     #[must_use]
     pub fn arrival(&self) -> Option<MemberCall> {
         let mut moving = self.table.entries.iter().filter(|entry| entry.former.is_some());
@@ -315,15 +327,16 @@ impl LocalMemberTable {
         edit::machine_after_edit(self.edit(), &self.table, number)
     }
 
-    /// Adds the `moved` machines to the pending edit, unless that would make it invalid.
+    /// Adds the new addresses of the `moved` machines to the pending edit, unless that would make
+    /// the edit invalid.
     fn try_add_moves(&mut self, moved: &[Machine]) -> Result<(), VoidLine> {
         let mut next = self.edit().clone();
         next.extend(moved.iter().map(|machine| (machine.number, Some(machine.clone()))));
         self.try_set_edit(next)
     }
 
-    /// Replaces the pending edit with `next`. If a line of `next` is invalid, changes nothing and
-    /// returns the reason.
+    /// Replaces the pending configuration edit with `next`. If a machine entry in `next` is
+    /// invalid, changes nothing and returns the reason.
     fn try_set_edit(&mut self, mut next: FileEdit) -> Result<(), VoidLine> {
         let own = self.own().number;
         let dialled = self.machines();
@@ -337,16 +350,18 @@ impl LocalMemberTable {
         }
         self.notes.edit = next;
         self.update_former_addresses(&dialled);
-        // The local machine needs no probe: it listens at the address that its operator has set.
+        // If the local machine changes its address, forget the old one at once. No test is needed:
+        // it listens at the address that its operator has set.
         self.notes.former.retain(|number, _| !moves_itself || *number != own);
         Ok(())
     }
 
-    /// Drops the pending lines for machines that have changed since the table `before`, and the
-    /// lines that have become invalid.
+    /// Drops those machine entries from the pending edit that have become invalid, or whose machine
+    /// the cluster has changed since the table `before`.
     ///
-    /// If any line is dropped, all deletions are dropped too, because they may have been half of a
-    /// replacement. The other lines stay, because this machine may need them to reach its cluster.
+    /// If any entry is dropped, all pending deletions are dropped too, because they may have been
+    /// half of a replacement. The other entries stay, because this machine may need them to reach
+    /// its cluster.
     fn drop_superseded_lines(&mut self, before: &Table) {
         let table = &*self.table;
         let lines = &mut self.notes.edit;
@@ -365,8 +380,9 @@ impl LocalMemberTable {
         }
     }
 
-    /// Recomputes the old addresses: a machine that should now have another address keeps the one
-    /// at which it was `dialled`, until it responds at the new one.
+    /// Recomputes the old addresses of the machines that are changing their address. `dialled` has
+    /// the addresses that were in use so far. Each machine keeps that address until it responds at
+    /// its new one.
     fn update_former_addresses(&mut self, dialled: &[Machine]) {
         let has_moved = |machine: &&Machine| {
             self.table.numbered(machine.number).is_some()
@@ -384,8 +400,8 @@ impl LocalMemberTable {
             moved.map(|machine| (machine.number, machine.address.clone())).collect();
     }
 
-    /// Copies the old addresses of other moving machines from the table, for the entries that
-    /// `should_copy` selects.
+    /// Copies into the local notes the old addresses that the table keeps for other machines during
+    /// a change of address. Only the entries that `should_copy` selects are copied.
     fn copy_former_addresses(&mut self, should_copy: impl Fn(&Entry) -> bool) {
         let own = self.own().number;
         let others = self.table.entries.iter().filter(|entry| entry.machine.number != own);

@@ -5,10 +5,10 @@
 //! their addresses, which takes precedence over the files.
 //!
 //! - [`MemberCall`] is an administrator's request, and `draft` computes the next table from it. The
-//!   leader proposes that table in a seal:
+//!   leader proposes that table in the command that ends the epoch; see
 //!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
-//! - [`LocalMemberTable`] is the local member table: one machine's copy, which decides whom that
-//!   machine dials and admits. `edit` finds and validates the changes of its file or flags.
+//! - [`LocalMemberTable`] is one machine's copy of the table, which decides whom that machine
+//!   connects to. `edit` finds and validates the changes in its configuration file or flags.
 //! - [`Start`] decides whether a machine forms a cluster, joins one or resumes, and [`Life`]
 //!   whether it serves callers.
 //!
@@ -43,7 +43,8 @@ use crate::types::{Epoch, NodeId};
 /// gossip.
 pub const MACHINES_KEY: &str = "machines";
 
-/// What the proposers have published under [`MACHINES_KEY`].
+/// The gossip value that each proposer has published under [`MACHINES_KEY`]: an epoch number, and a
+/// digest of its configured machines or of its pending edit.
 pub type Reports<'a> = BTreeMap<NodeId, &'a str>;
 
 /// The changed machine entries (*lines*) of a configuration file, by machine number. `None` stands
@@ -54,7 +55,7 @@ pub type FileEdit = BTreeMap<u64, Option<Machine>>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
-    /// Changes nothing. A quorum confirms that the table is the newest.
+    /// Reads the table of machines without changing it. A quorum confirms that it is the newest.
     Read,
     /// Adds an entry for a machine that is not running yet.
     Add(NewMachine),
@@ -65,8 +66,8 @@ pub enum MemberCall {
     Promote(MemberId),
     /// Gives a machine another address.
     Update(MemberId, PeerAddress),
-    /// Completes a move: the machine has responded at this new address, so the table drops the old
-    /// one.
+    /// Completes a change of address: the machine has responded at this new address, so the table
+    /// of machines drops the old one.
     Arrive(MemberId, PeerAddress),
     /// Takes a machine out of the cluster.
     Remove(MemberId),
@@ -87,7 +88,7 @@ pub struct NewMachine {
     /// The number of the machine that is removed when the new one is promoted.
     pub replaces: Option<u64>,
     /// The lowest number that the machine may get. Lower numbers may have belonged to machines that
-    /// left before the table existed.
+    /// left before the cluster had a table of machines.
     pub number_min: u64,
 }
 
@@ -98,16 +99,17 @@ pub enum CallRefusal {
     /// This proposer is not the leader, so the caller must ask another one.
     #[error("no leader answers")]
     NotLeader,
-    /// The call timed out. If the change had begun, it may still complete.
+    /// The request timed out. If the change had begun, it may still complete.
     #[error("the change has not finished in time")]
     Timeout,
-    /// Format version 9 is not in force.
+    /// The cluster's format version is below 9, which a table of machines needs.
     #[error("not all machines run a version that changes members by call")]
     Format,
-    /// The first table cannot be built, because the machines' configuration files disagree.
+    /// The cluster has no table of machines yet, and none can be built, because the machines'
+    /// configuration files disagree.
     #[error("most machines must list the same machines, and all members among them")]
     FilesDiffer,
-    /// The table has no such machine.
+    /// The table of machines has no such member.
     #[error("the cluster has no such machine")]
     NotFound,
     /// Another machine has this address.
@@ -119,7 +121,7 @@ pub enum CallRefusal {
     /// The machine already votes, or will be promoted automatically.
     #[error("the machine needs no promotion")]
     NotLearner,
-    /// The machine is down, or behind.
+    /// The machine that is to be promoted is down, or has not caught up.
     #[error("the machine has not caught up")]
     Behind,
     /// No acceptor or no learner would be left.
@@ -131,7 +133,7 @@ pub enum CallRefusal {
 }
 
 impl fmt::Display for MemberCall {
-    /// Describes the call for the audit trail.
+    /// Describes the request for the audit log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let describe = |address: &PeerAddress| {
             format!("{:.253}, port {}", address.host.escape_debug().to_string(), address.port)
@@ -152,7 +154,8 @@ impl fmt::Display for MemberCall {
     }
 }
 
-/// Returns what a machine publishes by gossip while it has no table: a digest of its `file`.
+/// Returns what a machine publishes by gossip while the cluster has no table of machines: a digest
+/// of the machines in its configuration `file`.
 #[must_use]
 pub fn file_report(file: &[Machine]) -> String {
     format_gossip_report(
@@ -161,9 +164,9 @@ pub fn file_report(file: &[Machine]) -> String {
     )
 }
 
-/// Builds the table for the first member call from the leader's `file`. Returns `None` unless most
-/// voting machines report the same file. `groups` holds the node ids for later machines; see
-/// [`Table::of_file`].
+/// Builds the cluster's first table of machines from the leader's configuration `file`. Returns
+/// `None` unless a majority of the voting machines announces the same file by gossip. `groups`
+/// holds the node ids for later machines; see [`Table::of_file`].
 #[must_use]
 pub fn first_table(
     epoch: &Epoch,
@@ -175,8 +178,9 @@ pub fn first_table(
     (is_agreed || planted(Bug::TableFromOneFile)).then(|| Table::of_file(file, groups))
 }
 
-/// Returns whether the leader may send the nodes' shared key to the address of `entry`. It may only
-/// until the machine has joined. After that, a foreign process may be listening there.
+/// Returns whether the leader may send the cluster's shared secret key to the address of `entry`.
+/// That is allowed only until the machine has joined. Later, a foreign process may be listening at
+/// that address.
 #[must_use]
 pub fn gets_key(entry: &Entry) -> bool {
     !entry.has_started || planted(Bug::KeyAfterStart)
@@ -189,8 +193,8 @@ fn format_gossip_report(epoch: u64, lines: &FileEdit) -> String {
     format!("{epoch} {:016x}", xxh3_64(&json))
 }
 
-/// Returns the voting `machines` whose report differs from `wanted`. Returns an empty list if they
-/// are a minority, which means that a majority has confirmed.
+/// Returns the voting `machines` whose gossip report differs from `wanted`. Returns an empty list
+/// if they are a minority, because a majority has then confirmed `wanted`.
 fn machines_blocking_majority<'m>(
     epoch: &Epoch,
     machines: impl Iterator<Item = &'m Machine>,

@@ -17,7 +17,7 @@ pub enum Directory {
     Empty,
     /// The machine has begun to join, and has no data.
     Joining,
-    /// The data is gone, but the directory still has a member table that lists other machines.
+    /// The data is gone, but the directory still has a table of machines that lists other machines.
     Wiped,
     /// The directory has a restored snapshot, from which several machines form a cluster.
     Restored,
@@ -42,26 +42,27 @@ pub struct Order {
     pub has_address_of_another: bool,
 }
 
-/// How a machine without data gets a cluster.
+/// Whether a machine without data forms a new cluster, or how it joins an existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
     /// The listed machines form a new cluster.
     New,
     /// The cluster exists, and an edit of the configuration files adds this machine.
     JoinByFile,
-    /// The cluster exists, and a member call has added this machine. It must ask a member for its
-    /// entry.
+    /// The cluster exists, and an API request such as etcd's `MemberAdd` has added this machine.
+    /// The machine must ask a member for its entry in the table of machines.
     JoinByCall,
 }
 
-/// Which machines the operator lists besides this one.
+/// Which other machines the operator's flags or configuration file list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum List {
     /// The operator lists no other machine.
     Alone,
-    /// The operator lists other machines, and has not added an unknown machine to that list.
+    /// The operator lists other machines, and none of them is a new addition that the data
+    /// directory does not know.
     Others,
-    /// The operator has added machines to the list, and the data directory has no record of them.
+    /// The operator lists additional machines, of which the data directory has no record.
     Strangers,
 }
 
@@ -72,9 +73,10 @@ pub enum Peers {
     NotAsked,
     /// No listed machine has responded.
     Silent,
-    /// The cluster has no table of machines, so the operator's list applies.
+    /// The cluster has no table of machines, so the machines in the flags or the configuration file
+    /// apply.
     NoTable,
-    /// The cluster's table lists this machine.
+    /// The cluster's table of machines lists this machine.
     Listed,
     /// The cluster does not include this machine.
     NotListed,
@@ -108,8 +110,8 @@ pub enum StartRefusal {
     /// The directory, or the address, is that of another member.
     #[error("the directory belongs to one member, and the address to another")]
     AddressOfAnother,
-    /// The snapshot was restored for a single machine, but others are listed. Each machine would
-    /// form a cluster of its own.
+    /// The snapshot was restored for a cluster of one machine, but the operator lists other
+    /// machines too. Each machine would form a cluster of its own.
     #[error("the restore had other members than these flags")]
     LoneRestore,
     /// The machine's data belongs to another cluster than the one that it is told to join.
@@ -137,8 +139,9 @@ impl Start {
         }
     }
 
-    /// Decides for a machine with data, which takes precedence over the operator's list. The quorum
-    /// may need this machine, so it asks its peers at most once and never waits for them.
+    /// Decides how a machine with data starts. The data takes precedence over the machines that the
+    /// operator lists. The quorum may need this machine, so it asks its peers at most once and
+    /// never waits for them.
     fn decide_with_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let is_told_to_join = order.intent != Intent::New && order.list != List::Alone;
         match (directory, peers) {
@@ -159,8 +162,9 @@ impl Start {
         }
     }
 
-    /// Decides for a machine without data. Traces of an earlier cluster in the directory override
-    /// `Intent::New`. A wiped machine could form a second cluster only if it is listed alone,
+    /// Decides how a machine without data starts. If the directory shows that the machine was
+    /// joining, it joins even with `Intent::New`. The same applies to a wiped machine that is
+    /// listed alone, because it could form a second cluster. With other machines listed it cannot,
     /// because several machines form a cluster only if all of them are empty.
     fn decide_without_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let must_join = directory == Directory::Joining && !planted(Bug::ForgetJoining)
@@ -176,10 +180,12 @@ impl Start {
     }
 }
 
-/// Returns whether the member `own` is told to use an `address` that its data directory records for
-/// one of the `others`. That suggests a mix-up of directories. Returns `false` if `list` explains
-/// it: either it gives the other member a new address, or it omits that member and has `own` at
-/// `address`.
+/// Returns whether the member `own` is told to use the `address` of another member, which suggests
+/// that data directories were mixed up. `others` are the members that its data directory records,
+/// and `list` is the configured member list.
+///
+/// Returns `false` if `list` explains the change: it gives the other member a new address, or it
+/// omits that member and has `own` at `address`.
 #[must_use]
 pub fn is_address_of_another(
     (own, others): (&NamedAddress, &[NamedAddress]),

@@ -1,4 +1,4 @@
-//! The configuration that the host gives a proposer: its identity, its settings and its peers.
+//! The configuration with which a proposer is created: its identity, its settings and its peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,8 +26,8 @@ pub struct ProposerConfig {
     pub learners: BTreeSet<LearnerId>,
     /// How much the learners remember about sessions and commands. Used only to form the cluster.
     pub limits: LogLimits,
-    /// The time of day at which `Instant` is zero, in milliseconds since 1970. The rounds of
-    /// ballots are taken from the time of day.
+    /// The wall-clock time at which `Instant` is zero, in milliseconds since 1970. The round
+    /// numbers of ballots are derived from the wall clock.
     pub clock_ms_at_zero: u64,
     /// Settings that can change while the proposer runs.
     pub settings: ProposerSettings,
@@ -55,9 +55,9 @@ pub struct ProposerSettings {
     pub drain: Duration,
     /// Maximum number of slots in flight.
     pub window_slots: usize,
-    /// The longest delay of a request to the spare acceptors, which are those beyond a phase-2
-    /// quorum. With zero, all acceptors get it at once. The delay is capped at one heartbeat
-    /// interval.
+    /// The leader sends each accept request at once to one phase-2 quorum, and later to the
+    /// remaining (spare) acceptors. This is the longest such delay, capped at one heartbeat
+    /// interval. With zero, all acceptors get the request at once.
     pub spare_delay: Duration,
     /// How many bytes must be queued before a second slot opens while one is in flight. With two
     /// slots in flight it takes twice as many bytes, and so on.
@@ -66,16 +66,19 @@ pub struct ProposerSettings {
     pub batch_bytes_max: usize,
     /// Maximum number of commands in a batch.
     pub batch_commands_max: usize,
-    /// Maximum number of commands in each lane of the queue. Lease renewals have their own lane.
+    /// Maximum number of queued commands. Lease renewals wait in a separate lane of the queue, and
+    /// the limit applies to each lane.
     pub queue_commands_max: usize,
-    /// Maximum number of bytes in each lane of the queue.
+    /// Maximum number of queued bytes. The limit applies separately to lease renewals and to all
+    /// other commands.
     pub queue_bytes_max: usize,
     /// Maximum number of empty slots that a leader fills with no-ops for one request of a learner.
     pub fill_slots_max: u64,
-    /// The highest format version to put in force.
+    /// The highest format version to which this proposer upgrades the cluster.
     pub format_max: FormatVersion,
-    /// How long an acceptor that has come back with an empty directory must ask to vote again
-    /// before the leader readmits it. `None` means that it is never readmitted automatically.
+    /// The delay before the leader readmits an acceptor that has come back with an empty directory.
+    /// The acceptor must keep asking for readmission during that time. `None` means that it is
+    /// never readmitted automatically.
     pub replace_after: Option<Duration>,
 }
 

@@ -1,17 +1,17 @@
-//! The types with which a host requests a change of the voting members, and follows its progress.
+//! The types for requesting a change of the voting members, and for following its progress.
 
 use std::collections::BTreeSet;
 
 use crate::types::machines::Table;
 use crate::types::{AcceptorId, Epoch, FormatVersion, LearnerId};
 
-/// The members of an epoch: the acceptors that vote, and the learners whose copies of the log
-/// count.
+/// The members of an epoch: the acceptors that vote, and the learners whose disks decide when the
+/// acceptors may trim a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
     /// The acceptors that vote.
     pub acceptors: BTreeSet<AcceptorId>,
-    /// The learners of which a majority must have a slot on disk before the acceptors may trim it.
+    /// The member learners. The acceptors may trim a slot once a majority of them has it on disk.
     pub learners: BTreeSet<LearnerId>,
 }
 
@@ -59,7 +59,7 @@ pub enum ChangeRefusal {
     /// Another change is under way, or the leader cannot begin a change at the moment.
     #[error("another change of the members is under way")]
     Busy,
-    /// This format version is in force, and it is too old for changes of the members.
+    /// The cluster uses this format version, which is too old for changes of the members.
     #[error(
         "format version {0} is in force, but {needed} is needed",
         needed = FormatVersion::MEMBERS
@@ -79,7 +79,7 @@ pub struct ChangeStatus {
     pub silent: BTreeSet<AcceptorId>,
     /// The learners of the next epoch that do not have all slots on disk yet.
     pub behind: BTreeSet<LearnerId>,
-    /// Whether the leader has given the change up. If so, no other change is under way.
+    /// Whether the leader has abandoned this change. If so, no other change is under way.
     pub is_over: bool,
 }
 
@@ -106,8 +106,8 @@ impl ChangeHistory {
         self.abandoned_change = None;
     }
 
-    /// Picks one of the machines that are `due` for promotion. The machines take turns, because one
-    /// of them may never catch up.
+    /// Picks one of the machines that are `due` to become voting members. Each call picks the next
+    /// one in turn, so that a machine that never catches up does not block the others.
     pub(crate) fn next_to_promote<'d, T>(&mut self, due: &'d [T]) -> Option<&'d T> {
         let next = due.get(self.promotion_attempts.checked_rem(due.len())?);
         self.promotion_attempts += 1;

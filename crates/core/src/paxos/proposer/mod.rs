@@ -47,7 +47,7 @@ use crate::types::{Epoch, EpochId, FormatVersion, Instant, Listing, NodeId, Prop
 /// An adjustment of the system clock by at most this many milliseconds is ignored.
 const IGNORED_CLOCK_ADJUSTMENT_MS_MAX: u64 = 100;
 
-/// An input that the host passes to [`Proposer::step`].
+/// An input for [`Proposer::step`].
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A message has arrived.
@@ -76,7 +76,7 @@ pub enum Input {
     Leave,
 }
 
-/// An action that the proposer's host must carry out.
+/// An action that the caller of the proposer must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message.
@@ -111,6 +111,7 @@ pub enum Effect {
 /// host passes [`Input::Leave`] and continues the rounds until [`Effect::Left`].
 #[derive(Debug)]
 pub struct Proposer {
+    /// The state that all phases use, and that survives a change of the phase.
     shared: Shared,
     phase: Phase,
 }
@@ -119,7 +120,7 @@ impl Proposer {
     /// Creates a proposer that knows no epoch yet. `seed` determines all its random choices.
     ///
     /// # Panics
-    /// If the incarnation is 0, which marks ballots written by hand.
+    /// If the incarnation is 0, which is reserved for ballots that an operator enters by hand.
     #[must_use]
     pub fn new(config: ProposerConfig, now: Instant, seed: [u8; 32]) -> Self {
         assert!(config.incarnation.0 != 0, "incarnation 0 marks ballots written by hand");
@@ -134,7 +135,8 @@ impl Proposer {
         self
     }
 
-    /// Makes the proposer measure its round trips to the acceptors, and adapt to them.
+    /// Makes the proposer measure its round-trip times to the acceptors, and adapt its batching and
+    /// timeouts to them.
     #[doc(hidden)]
     #[must_use]
     pub fn adapting(mut self) -> Self {
@@ -177,7 +179,8 @@ impl Proposer {
         }
     }
 
-    /// Ends a round of inputs. A leader proposes the queued commands, in one batch if possible.
+    /// Call this after all waiting inputs were passed to `step`. A leader then proposes the queued
+    /// commands, in one batch if possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.phase.flush(&mut self.shared, now, out);
     }
@@ -227,9 +230,9 @@ impl Proposer {
         leading.follow_file(&mut self.shared, now, plan)
     }
 
-    /// Takes the next step of a call that changes the table of machines. Call this in every round,
-    /// before [`Proposer::flush`], until it returns the epoch that satisfies the call, or a
-    /// refusal.
+    /// Takes the next step of a request that changes the table of machines. Call this in every
+    /// iteration of the event loop, before [`Proposer::flush`]. The final result is the epoch that
+    /// satisfies the request, or a refusal.
     #[doc(hidden)]
     pub fn poll_call(
         &mut self,

@@ -16,14 +16,16 @@ use crate::paxos::learner::context::Context;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Backoff, Ballot, Index, Instant, LearnerId, Slot};
 
-/// The timeout for a page grows to at most this many resend intervals.
+/// The timeout for a requested page (one reply with missing slots) grows to at most this multiple
+/// of the `resend` interval in the settings.
 const PAGE_TIMEOUT_RESEND_INTERVALS_MAX: u32 = 8;
 
-/// The number of attempts in one round. A round tries both the acceptors and another learner.
+/// Attempts to fetch missing slots are counted in rounds of this many. Each round asks both the
+/// acceptors and another learner.
 const FETCH_ATTEMPTS_PER_ROUND: usize = 4;
 
-/// If only the votes for the next slot are missing, and the leader is waiting for them too, the
-/// learner waits this many resend intervals before it fetches.
+/// How long the learner waits before it fetches votes, in resend intervals. This applies if it
+/// already has the value of the next slot, and the leader is still waiting for the votes too.
 const AWAIT_VOTES_RESEND_INTERVALS: u32 = 2;
 
 /// If the acceptors have trimmed the next slot, and no learner supplies it for this many resend
@@ -40,14 +42,15 @@ const LONG_TRANSFER_RESEND_INTERVALS: u32 = 16;
 
 /// Tracks how far the learner is behind, and schedules its requests.
 ///
-/// The learner reports everything that it hears about the end of the log, and each time that it
-/// makes progress. While slots are missing, it asks [`CatchUp::poll_fetch_due`] and
-/// [`CatchUp::poll_ask_leader_due`] on each tick.
+/// The learner calls the `on_` and `raise_` methods whenever it hears of a later slot or makes
+/// progress. While slots are missing, it calls [`CatchUp::poll_fetch_due`] and
+/// [`CatchUp::poll_ask_leader_due`] whenever its timer fires.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     /// The highest slot that the learner knows to exist.
     highest_known_slot: Slot,
-    /// The highest index of the list that another learner has reported in a checkpoint.
+    /// The highest index in the list of values that another learner has reported with its state
+    /// hash.
     highest_known_index: Index,
     /// The highest ballot in any heartbeat.
     leader: Option<Ballot>,
@@ -55,12 +58,13 @@ pub(crate) struct CatchUp {
     /// previous leader may have died before it announced these slots, and the new one does not send
     /// them, so waiting for them is pointless. Reset to zero when a fetch is due.
     last_slot_of_previous_leader: Slot,
-    /// The first unchosen slot, according to the leader's last heartbeat. Each turn of the
-    /// acceptors in the rotation of sources resets it to `None`.
+    /// The first unchosen slot, according to the leader's last heartbeat. Reset to `None` whenever
+    /// `next_source` picks the acceptors as the source to ask.
     first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     next_slot_missing_since: Instant,
-    /// A message that begins to arrive by this time may contain the next slot.
+    /// The end of the wait for the requested slots. A message that begins to arrive by this time
+    /// may be the reply, so no new request is sent while it arrives.
     reply_expected_until: Instant,
     /// When a long message that may contain the next slot was last seen arriving.
     long_message_seen_at: Instant,
@@ -72,20 +76,24 @@ pub(crate) struct CatchUp {
     trimmed_by_acceptors_through: Slot,
     /// How many times missing slots were fetched since the last progress.
     attempts_since_progress: usize,
-    /// The position in the round-robin over the other learners. It advances whatever they reply.
-    /// Otherwise two learners that are missing the same slots might only ever ask each other.
+    /// Selects the learner to ask next, in a round-robin. The position advances with every request,
+    /// whatever the reply. Otherwise two learners that are missing the same slots might only ever
+    /// ask each other.
     learner_round_robin: usize,
     /// The learners that have offered a snapshot since the last progress.
     learners_offering_snapshot: BTreeSet<LearnerId>,
     /// Lengthens the wait each time that the leader is asked to decide slots. Progress resets it.
     ask_leader_backoff: Backoff<3>,
+    /// Computes the pauses between requests for pages of missing slots.
     throttle: FetchThrottle,
     page_requests: PageRequests,
-    /// Whether the next slot is trimmed, and no learner has sent it for a while.
+    /// Whether the acceptors have trimmed the next slot, and no other learner has sent it for a
+    /// while.
     has_no_source_for_slots: bool,
 }
 
-/// What the learner has observed of its requests and their replies since it fell behind.
+/// Tracks the requests for pages of missing slots, and their replies, since the learner fell
+/// behind.
 #[derive(Debug, Default)]
 struct PageRequests {
     /// While the learner pauses between pages: when to request the next page, and from which
@@ -100,11 +108,13 @@ struct PageRequests {
     first_requested_from_acceptors_at: Option<Instant>,
     /// Whether the last request to a learner is still without a reply.
     awaits_learner_reply: bool,
-    /// Whether another learner was asked, and no link has come up since.
+    /// Whether missing slots were requested from another learner. Reset when any link comes up,
+    /// because a learner that did not reply may be reachable again.
     has_asked_learner: bool,
-    /// Whether more than one page was missing.
+    /// Whether the missing slots did not fit into one reply (a page).
     has_needed_several_pages: bool,
-    /// When the first and the latest page of entries arrived, while their sender has more to send.
+    /// The arrival times of the first and the latest page of slots from another learner. `None`
+    /// unless the sender has more pages to send.
     first_and_last_entries_at: Option<(Instant, Instant)>,
 }
 
@@ -165,7 +175,7 @@ impl CatchUp {
         self.raise_highest_known_slot(seal);
     }
 
-    /// Records that another learner has delivered the list through `index`.
+    /// Records that another learner has delivered the list of values through `index`.
     pub(crate) fn raise_highest_known_index(&mut self, index: Index) {
         self.highest_known_index = self.highest_known_index.max(index);
     }
@@ -187,12 +197,14 @@ impl CatchUp {
         self.page_requests = PageRequests::default();
     }
 
-    /// Records that the leader has sent a new value of this many `bytes`.
+    /// Records that the leader has sent a new value of this many `bytes`. The pauses between
+    /// fetches take such new writes into account.
     pub(crate) fn on_new_value(&mut self, bytes: usize) {
         self.throttle.on_new_value(bytes);
     }
 
-    /// Shortens the running waits that would exceed the new `settings`, and ends any pause.
+    /// Shortens the running timers that would exceed the new `settings`. If the learner is pausing
+    /// between two pages of missing slots, the pause ends.
     pub(crate) fn shorten_waits(&mut self, now: Instant, settings: &LearnerSettings) {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
         self.ask_leader_at = self.ask_leader_at.min(now + settings.fill_after);
@@ -202,8 +214,8 @@ impl CatchUp {
         }
     }
 
-    /// Starts the timeout for a requested page. The timeout is twice as long as the last page took,
-    /// and grows with each round of attempts that has failed.
+    /// Starts the timeout for a requested page of missing slots. The timeout is twice as long as
+    /// the last page took. It also grows with every `FETCH_ATTEMPTS_PER_ROUND` failed attempts.
     fn start_page_timeout(&mut self, now: Instant, resend: Duration) {
         let rounds = u32::try_from(self.attempts_since_progress / FETCH_ATTEMPTS_PER_ROUND)
             .unwrap_or(u32::MAX);
@@ -300,14 +312,15 @@ impl CatchUp {
             && self.page_requests.paused_until.is_none()
     }
 
-    /// Returns the learner to ask for the next page, if a pause has just ended.
+    /// Returns the learner to ask for the next page of missing slots, if the pause between two
+    /// pages has ended.
     pub(super) fn learner_after_pause(&self, now: Instant) -> Option<LearnerId> {
         self.page_requests.paused_until.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
     }
 
-    /// Returns whether to fetch now, and schedules the next check. Also updates whether the learner
-    /// is left without a source for its next slot. A learner that `awaits_only_votes` waits longer
-    /// before it fetches.
+    /// Returns whether to fetch missing slots now, and schedules the next check. Also updates
+    /// `has_no_source_for_slots`. `awaits_only_votes` means that the next slot has its value but no
+    /// quorum yet. The learner then waits longer before it fetches.
     pub(super) fn poll_fetch_due(
         &mut self,
         now: Instant,
@@ -318,9 +331,9 @@ impl CatchUp {
         let LearnerSettings { gap, resend, .. } = *settings;
         let stuck_for = now.since(self.next_slot_missing_since);
         let is_arriving = now.since(self.long_message_seen_at) < gap;
-        // While a message is arriving, it may still bring the slot, so do not set the flag. But
-        // once the flag is set, only progress clears it. Otherwise a stream of useless pages would
-        // hide the problem.
+        // Report that no node supplies the next slot, unless a long message is arriving that may
+        // still bring it. Once the flag is set, only progress clears it. Otherwise a stream of
+        // useless replies would hide the problem.
         self.has_no_source_for_slots = self.is_next_slot_trimmed(delivered)
             && stuck_for >= resend * NO_SOURCE_AFTER_RESEND_INTERVALS
             && (self.has_no_source_for_slots || !is_arriving);
@@ -347,8 +360,8 @@ impl CatchUp {
         if now < self.ask_leader_at {
             return false;
         }
-        // The leader may need a new phase 1 to decide the slot. That does not help a learner which
-        // the acceptors cannot reach, so the learner asks less and less often.
+        // Ask the leader less and less often. Each request may cost it a new phase 1, and that does
+        // not help if the acceptors cannot reach this learner.
         self.ask_leader_at = now + self.ask_leader_backoff.wait(settings.fill_after);
         let is_long_lag = self.page_requests.has_needed_several_pages
             || self.highest_known_slot.beyond(delivered) > SHORT_LAG_SLOTS_MAX;
@@ -366,8 +379,8 @@ impl CatchUp {
         is_due
     }
 
-    /// Begins an attempt, and returns the source whose turn it is. Returns `None` if asking would
-    /// be useless now.
+    /// Begins an attempt to fetch missing slots, and returns the source to ask: a learner, or the
+    /// acceptors. Returns `None` if asking would be useless now.
     ///
     /// Another learner is preferred if the acceptors have trimmed the slots, or if many are
     /// missing. A single learner's reply is enough, whereas votes must come from several acceptors.
@@ -384,8 +397,8 @@ impl CatchUp {
         let attempt = self.attempts_since_progress;
         self.attempts_since_progress += 1;
         let is_learners_turn = if self.is_next_slot_trimmed(delivered) {
-            // Only learners can be expected to have the slots. The acceptors get one turn per
-            // round.
+            // The acceptors have trimmed the slots, so mostly ask learners. Only the last attempt
+            // of each round goes to the acceptors.
             attempt % FETCH_ATTEMPTS_PER_ROUND != FETCH_ATTEMPTS_PER_ROUND - 1
         } else if self.page_requests.first_and_last_entries_at.is_some()
             || !self.learners_offering_snapshot.is_empty()
@@ -394,7 +407,8 @@ impl CatchUp {
             // the acceptors.
             attempt % (learners + 1) < learners
         } else {
-            // Alternate. For a long lag, begin with a learner.
+            // Alternate between learners and acceptors. If many slots are missing, begin with a
+            // learner.
             attempt % 2 == usize::from(!is_long)
         };
         if is_learners_turn && learners > 0 {
@@ -407,16 +421,17 @@ impl CatchUp {
         is_useful.then_some(SlotSource::Acceptors)
     }
 
-    /// Returns the source to ask after a page of votes that let the learner deliver slots, and was
-    /// not the last page. `None` means that the usual rotation of sources decides.
+    /// Returns the source to ask for the next slots, after an acceptor has sent a page of votes.
+    /// Call this only if the page brought progress and more pages follow. `None` means that
+    /// `next_source` decides as usual.
     pub(super) fn source_after_votes(
         &mut self,
         now: Instant,
         context: &Context,
     ) -> Option<SlotSource> {
         let settings = context.settings();
-        // Switch to a learner, because each acceptor would send every page. But the learners may be
-        // down, so try them only now and then.
+        // Prefer a learner, because it sends each slot once, whereas every acceptor sends its own
+        // copy. But the learners may be down, so try them only now and then.
         let is_due = !self.page_requests.has_asked_learner
             || now.since(self.throttle.page_requested_at())
                 >= settings.resend * PAGE_TIMEOUT_RESEND_INTERVALS_MAX;
@@ -453,9 +468,9 @@ impl CatchUp {
             && !learners.is_subset(&self.learners_offering_snapshot);
         if asks_others {
             self.fetch_at = now;
-            // Restart the rotation, so that the next turn is a learner's. Fetching votes would
-            // transfer all the data that the snapshot saves. But if a snapshot was just put off,
-            // the acceptors may be the only source that can help.
+            // Reset the count, so that the next attempt asks a learner. Fetching votes would
+            // transfer all the data that the snapshot saves. The exception is that this learner has
+            // just declined a snapshot: the acceptors may then be the only source that can help.
             if self.learners_offering_snapshot.len() == 1
                 && !self.is_next_slot_trimmed(delivered)
                 && (!is_any_sender_ignored || planted(Bug::TakeOffersForEver))
@@ -467,6 +482,7 @@ impl CatchUp {
         asks_others
     }
 
+    /// Records that a page of votes was requested from the acceptors.
     pub(super) fn on_votes_request(&mut self, now: Instant) {
         self.page_requests.first_requested_from_acceptors_at.get_or_insert(now);
     }
@@ -479,7 +495,8 @@ impl CatchUp {
         self.page_requests.has_needed_several_pages |= next_slot.is_some();
     }
 
-    /// Records a request to another learner. This also ends any pause.
+    /// Records that missing slots were requested from another learner. This also ends the pause
+    /// between two pages, if there is one.
     pub(super) fn on_entries_request(&mut self, now: Instant, resend: Duration) {
         self.start_page_timeout(now, resend);
         self.throttle.on_request(now);
@@ -494,16 +511,17 @@ impl CatchUp {
         self.page_requests.awaits_learner_reply = false;
     }
 
-    /// Handles a page of entries that has delivered nothing. If its sender has no later slots
-    /// either, the next supplier is asked at once.
+    /// Handles a page of entries from which no slot could be delivered. If its sender has no later
+    /// slots either, the next source is asked at once.
     pub(crate) fn on_page_without_progress(&mut self, now: Instant, progress: &PageProgress) {
         if !progress.sender_has_more() {
             self.fetch_at = now;
         }
     }
 
-    /// Handles a page of entries that has delivered slots. Returns whether to ask its sender for
-    /// the next page at once. If the sender has more but the result is `false`, a pause has begun.
+    /// Handles a page of entries from which slots were delivered. Returns whether to ask its sender
+    /// for the next page at once. Returns `false` if the sender has no more, or if the learner now
+    /// pauses before the next page.
     pub(super) fn on_entries_delivered(
         &mut self,
         now: Instant,
@@ -519,8 +537,8 @@ impl CatchUp {
         }
         self.page_requests.first_and_last_entries_at = Some((first, now));
         self.page_requests.has_needed_several_pages = true;
-        // Do not pause after a page that only wrote keys and appended no values. Such slots are
-        // soon deleted, so a learner is never far behind with them (ADR 0018).
+        // Do not pause after a page that only wrote keys and added nothing to the list of values.
+        // Learners soon delete such slots, so the backlog of them is never long (ADR 0018).
         if progress.log_end_after.index == progress.log_end_before.index {
             return true;
         }

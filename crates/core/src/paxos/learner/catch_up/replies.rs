@@ -7,7 +7,7 @@ use crate::paxos::message::{Accepted, SnapshotPart};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{AcceptorId, Index, LearnerId, Slot};
 
-/// A page of an acceptor's votes.
+/// An acceptor's reply to a request for missing slots: one page of its votes, with their values.
 #[derive(Debug)]
 pub(crate) struct VotesReply {
     pub(crate) acceptor: AcceptorId,
@@ -18,7 +18,7 @@ pub(crate) struct VotesReply {
     pub(crate) trimmed_slot: Slot,
 }
 
-/// A page of slots that a learner has delivered.
+/// A learner's reply to a request for missing slots: one page of the slots that it has delivered.
 #[derive(Debug)]
 pub(crate) struct EntriesReply {
     pub(crate) from: LearnerId,
@@ -49,7 +49,8 @@ pub(crate) struct PageProgress {
     pub(super) log_end_after: LogEnd,
 }
 
-/// The last delivered slot, and the highest index of the list at that slot.
+/// The end of a learner's log: the last delivered slot, and the index of the last value in the list
+/// at that slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogEnd {
     pub(super) slot: Slot,
@@ -57,7 +58,8 @@ pub(super) struct LogEnd {
 }
 
 impl PageProgress {
-    /// Starts to measure `reply`, before its entries are applied to `log`.
+    /// Records the size of `reply` and the current end of `log`. Call this before the entries of
+    /// `reply` are applied.
     pub(crate) fn before_applying(reply: &EntriesReply, log: &StateMachine) -> Self {
         let bytes = reply.entries.iter().map(|entry| entry.batch.len()).sum();
         let end = LogEnd::of(log);
@@ -76,9 +78,9 @@ impl PageProgress {
         self.log_end_after.slot != self.log_end_before.slot
     }
 
-    /// Whether the page is close enough to the sender's last slot that gateways may still be
-    /// waiting for its outcomes. For older slots, the sender has already notified the gateways, or
-    /// they have repeated their commands.
+    /// Whether this page holds recent slots, close to the sender's last slot. Gateways may then
+    /// still be waiting for the outcomes of their commands. For older slots, the sender has already
+    /// notified the gateways, or they have repeated their commands.
     pub(crate) fn is_near_sender_last_slot(&self, settings: &LearnerSettings) -> bool {
         self.sender_last_slot.beyond(self.log_end_after.slot) <= settings.window_slots
     }

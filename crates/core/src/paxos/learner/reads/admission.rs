@@ -9,11 +9,14 @@ use crate::types::planted::{Bug, planted};
 /// The facts about a learner that decide which reads it may serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Readiness {
-    /// Whether the learner's state differs from another learner's, or comes from a foreign backup.
+    /// Whether the learner's state differs from another learner's, or was restored from a backup
+    /// that the cluster did not begin with.
     pub is_faulty: bool,
-    /// See [`Learner::has_caught_up`](crate::paxos::learner::Learner::has_caught_up).
+    /// Whether a learner that started empty has all writes from before its start. See
+    /// [`Learner::has_caught_up`](crate::paxos::learner::Learner::has_caught_up).
     pub has_caught_up: bool,
-    /// See [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
+    /// Whether the learner is unlikely to deliver the newest slot soon. See
+    /// [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
     pub is_far_behind: bool,
 }
 
@@ -24,8 +27,8 @@ pub enum ReadKind {
     Linearizable,
     /// The result is whatever the learner has delivered so far.
     Stale,
-    /// The read is a gateway's first attempt, linearizable or stale, sent over its link to the
-    /// learner. If the learner refuses, the gateway tries other learners too.
+    /// A gateway's first attempt at a linearizable or stale read, sent over the peer connection
+    /// instead of HTTP. If the learner refuses, the gateway tries other learners too.
     OverLink,
 }
 

@@ -28,24 +28,27 @@ use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant, Membership, Slot, Tally};
 
-/// Serves as two time limits. If the previous round ended less than this long ago, a new round asks
-/// only the quorum that replied to it. If that quorum does not reply within this time, the round
-/// asks the other acceptors too.
+/// How long a linearizable read relies on the acceptors that replied first last time. If they
+/// replied less than this long ago, the learner asks only them. If they do not reply within this
+/// time, it asks the other acceptors too.
 const LAST_QUORUM_REUSE_TIME: Duration = Duration::from_millis(5);
 
-/// One in this many rounds asks all acceptors at once, to find the fastest ones again.
+/// Most queries for linearizable reads go only to the quorum that replied last. One in this many
+/// goes to all acceptors, to find the fastest ones again.
 const ASK_ALL_ACCEPTORS_EVERY_ROUNDS: u64 = 16;
 
-/// If the quorum is far away, at most this many rounds begin within one round trip.
+/// Queries to distant acceptors (rounds) may overlap. At most this many rounds begin within one
+/// round-trip time.
 const ROUNDS_PER_ROUND_TRIP_MAX: u32 = 16;
 
-/// The maximum number of rounds that wait for replies at the same time.
+/// The maximum number of queries to the acceptors (rounds) that wait for replies at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 32;
 
-/// The durations of rounds during writes are normally ignored, because they include an acceptor's
-/// disk sync. After more than this many slow rounds in a row, they are recorded anyway.
+/// The learner times its queries to the acceptors (rounds), but normally ignores those during
+/// writes, which include an acceptor's disk sync. After more than this many slow rounds in a row,
+/// it records their durations anyway.
 const IGNORED_SLOW_ROUNDS_MAX: u8 = 16;
-/// A round that takes at least this long is slow.
+/// A query to the acceptors that takes at least this long counts as slow.
 const SLOW_ROUND_DURATION_MIN: Duration = FAR_ROUND_TRIP_MIN.saturating_mul(10);
 
 /// Identifies a waiting read. The caller chooses the number, which must be less than `u64::MAX`.
@@ -56,7 +59,8 @@ pub struct ReadToken(pub u64);
 /// tokens of other reads never reach this value.
 const CATCH_UP_READ_TOKEN: ReadToken = ReadToken(u64::MAX);
 
-/// An acceptor's reply in a round: the highest `slot` that it has voted in or trimmed.
+/// An acceptor's reply to the query for a linearizable read: the highest `slot` that it has voted
+/// in or trimmed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HighestVote {
     pub(super) acceptor: AcceptorId,
@@ -84,7 +88,7 @@ struct ReadRound {
 /// `rounds`, and from there to `awaiting_delivery`.
 #[derive(Debug)]
 pub(super) struct Reads {
-    /// The nonce of the newest round.
+    /// The nonce of the newest round, that is, of the last query to the acceptors.
     nonce: u64,
     /// The reads that wait for the next round to begin. A running round cannot serve them, because
     /// it may have asked the acceptors before they arrived.
@@ -118,7 +122,8 @@ impl Reads {
         }
     }
 
-    /// Queues the learner's own read. The learner has not caught up until some read is ready.
+    /// Queues a linearizable read that the learner makes for itself. Once this read or any other is
+    /// ready, the learner has caught up.
     pub(super) fn begin_catching_up(&mut self) {
         self.caught_up_at_slot = None;
         self.awaiting_next_round.insert(CATCH_UP_READ_TOKEN);
@@ -134,7 +139,7 @@ impl Reads {
         self.caught_up_at_slot.is_some_and(|caught_up_at_slot| caught_up_at_slot <= slot)
     }
 
-    /// Queues a read for the next round.
+    /// Queues a read until the next query to the acceptors begins.
     pub(super) fn enqueue(&mut self, token: ReadToken) {
         match self.rounds.back_mut() {
             Some(round) if planted(Bug::ReadJoinsRound) => round.read_tokens.insert(token),
@@ -181,7 +186,7 @@ impl Reads {
         assert!(first.is_none_or(|slot| *slot > delivered), "no read waits for a delivered slot");
     }
 
-    /// Makes each running round repeat its request no later than `resend_at`.
+    /// Makes each unanswered query to the acceptors repeat no later than `resend_at`.
     pub(super) fn shorten_waits(&mut self, resend_at: Instant) {
         for round in &mut self.rounds {
             round.resend_at = round.resend_at.min(resend_at);
@@ -210,7 +215,8 @@ impl Reads {
         }
     }
 
-    /// Starts a round for the waiting reads, unless they must wait for the previous round.
+    /// Starts a round: asks the acceptors for their highest votes, on behalf of the queued reads.
+    /// Does nothing if the reads must wait for the previous round.
     pub(super) fn start_round(
         &mut self,
         now: Instant,
@@ -252,7 +258,8 @@ impl Reads {
         self.rounds.push_back(round);
     }
 
-    /// Repeats the request of the newest round if it is overdue, and starts a round that is due.
+    /// Repeats the newest query to the acceptors if its replies are overdue. Also starts the next
+    /// query if it is due.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -285,15 +292,16 @@ impl Reads {
         HighestVote { acceptor, nonce, slot }: HighestVote,
         out: &mut Vec<Effect>,
     ) -> Option<Slot> {
-        // A reply to a finished round is useless: it may predate the reads that are waiting now.
+        // Ignore a reply whose query has already finished: it may predate the reads that are
+        // waiting now.
         let (position, round) =
             self.rounds.iter_mut().enumerate().find(|(_, round)| round.nonce == nonce)?;
         if !round.replied_acceptors.insert(acceptor) {
             // The request was repeated, and each acceptor counts only once.
             return None;
         }
-        // In a cluster that was restored from a backup, a read must also wait for the slot that
-        // makes the revisions jump ahead, even if no acceptor has voted in it yet.
+        // A cluster that was restored from a backup raises its revision in a special slot. Reads
+        // must wait for that slot too, even if no acceptor has voted in it yet.
         round.highest_voted_slot =
             round.highest_voted_slot.max(slot).max(Jump::slot_for_reads(membership.epoch()));
         if !membership.quorum().is_phase1(&round.replied_acceptors) && !planted(Bug::ReadFromOne) {
@@ -319,8 +327,8 @@ impl Reads {
         Some(highest_voted_slot)
     }
 
-    /// Returns when the next round may begin. Returns `None` if no read needs one, or if it must
-    /// wait for a running round to end.
+    /// Returns when the next query to the acceptors may begin. Returns `None` if no read needs one,
+    /// or if a running query must end first.
     fn next_round_at(&self) -> Option<Instant> {
         self.awaiting_next_round.first()?;
         let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
@@ -331,10 +339,10 @@ impl Reads {
         overlaps.then(|| last.began_at + time / ROUNDS_PER_ROUND_TRIP_MAX)
     }
 
-    /// Records how long a round `took`. A round that overlaps writes is normally ignored: acceptors
-    /// then reply only after their disk sync, which would make a near quorum look far away. It is
-    /// recorded anyway if the rounds stay slow, because the near acceptor may be gone and the
-    /// writes may never pause.
+    /// Records how long a query to the acceptors `took`. A query that overlaps writes is normally
+    /// ignored: acceptors then reply only after their disk sync, which would make a near quorum
+    /// look far away. But if the queries stay slow, the time is recorded anyway, because the near
+    /// acceptor may be gone and the writes may never pause.
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
         self.slow_rounds_in_a_row = if took >= SLOW_ROUND_DURATION_MIN {
             self.slow_rounds_in_a_row.saturating_add(1)
@@ -355,7 +363,7 @@ impl Reads {
     }
 }
 
-/// Sends the request of the round with `nonce` to each acceptor for which `is_asked` holds.
+/// Sends `HighestVote` with `nonce` to each acceptor for which `is_asked` returns `true`.
 fn ask_highest_votes(
     membership: &Membership,
     nonce: u64,

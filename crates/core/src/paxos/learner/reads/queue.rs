@@ -1,7 +1,7 @@
-//! Holds the reads that a learner's host has accepted, until each may be served.
+//! Holds the reads that have arrived at a learner, until each may be served.
 //!
-//! A linearizable read waits for a quorum round. Any read can also wait for an index of the list,
-//! so that its caller sees its own earlier write.
+//! A linearizable read waits for replies from a quorum of acceptors. Any read can also wait for an
+//! index in the list of values, so that its caller sees its own earlier write.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,8 @@ impl<T> Default for ReadQueue<T> {
 }
 
 impl<T> ReadQueue<T> {
-    /// Adds a linearizable read that must also contain the index `after`. Returns the input for
-    /// the learner.
+    /// Adds a linearizable read that must also wait for the value at the index `after`. Returns the
+    /// input that the caller must pass to the learner.
     #[must_use]
     pub fn push_linearizable(&mut self, after: Index, read: T) -> Input {
         let token = self.next_token();
@@ -44,16 +44,17 @@ impl<T> ReadQueue<T> {
         Input::Read(token)
     }
 
-    /// Adds a stale read that must contain the index `after`. Call [`ReadQueue::pop_delivered`]
-    /// afterwards.
+    /// Adds a stale read that must wait for the value at the index `after`. Call
+    /// [`ReadQueue::pop_delivered`] afterwards.
     pub fn push_stale(&mut self, after: Index, read: T) {
         let after = if planted(Bug::IgnoreAfter) { Index::ZERO } else { after };
         let token = self.next_token();
         self.awaiting_index.insert((after, token), read);
     }
 
-    /// Handles `Effect::Ready`. Returns the read if it may be served now. Returns `None` if it was
-    /// forgotten, or must still wait for its index.
+    /// Handles `Effect::Ready`, and returns the read if it may be served now. `index` is the last
+    /// delivered index. Returns `None` if the caller has given up, or if the read waits for a
+    /// higher index.
     pub fn on_ready(&mut self, token: ReadToken, index: Index) -> Option<T> {
         let (after, read) = self.awaiting_quorum_round.remove(&token)?;
         if after <= index {
@@ -63,7 +64,8 @@ impl<T> ReadQueue<T> {
         None
     }
 
-    /// Takes the next read that may be served, now that the list is delivered through `delivered`.
+    /// Takes the next read that may be served, now that the values up to the index `delivered` are
+    /// delivered.
     pub fn pop_delivered(&mut self, delivered: Index) -> Option<T> {
         let first = self.awaiting_index.first_entry()?;
         (first.key().0 <= delivered).then(|| first.remove())

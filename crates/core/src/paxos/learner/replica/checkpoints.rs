@@ -1,4 +1,5 @@
-//! Detects learners with different states before format version 8, which introduces audits.
+//! Detects learners with different states, in clusters below format version 8. From that version
+//! on, the module `audit` does this instead.
 //!
 //! Each learner takes a *checkpoint*, a hash of its state, at regular positions of the log, and
 //! sends it to the others. (This is unrelated to the checkpoint file on disk.) A mismatch does not
@@ -12,26 +13,26 @@ use crate::paxos::message::{Outbound, ToLearner};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{Index, LearnerId};
 
-/// The maximum number of this learner's checkpoints to keep. The same limit applies to checkpoints
-/// that other learners have sent ahead of this learner's position.
+/// How many of its own state hashes (checkpoints) a learner keeps. It keeps at most as many hashes
+/// of other learners that are ahead of it.
 const CHECKPOINTS_KEPT_MAX: usize = 16;
 
 /// The newest checkpoints (state hashes), by their [position](StateMachine::position): the number
 /// of values and key-value requests that had been delivered.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
-    /// This learner's checkpoints. The key counts the delivered values and key-value requests
-    /// together. Each entry holds the number of values alone, and the state hash.
+    /// This learner's state hashes. The map's key is the number of delivered values plus key-value
+    /// requests. The map's value is the number of values alone, and the hash.
     own_hashes: BTreeMap<Index, (Index, u128)>,
-    /// The position of the last checkpoint that was sent to the other learners.
+    /// The position in the log of the last state hash that was sent to the other learners.
     last_sent_position: Index,
     /// The hashes of other learners, for positions that this learner has not reached yet.
     peer_hashes_ahead: BTreeMap<Index, (LearnerId, u128)>,
 }
 
 impl Checkpoints {
-    /// Takes a checkpoint if the position of `log` has passed a multiple of `interval` since it was
-    /// at `before`. So all learners have checkpoints at the same positions, wherever they started.
+    /// Records the state hash if the position of `log` has passed a multiple of `interval` since it
+    /// was at `before`. So all learners record hashes at the same positions, wherever they started.
     pub(super) fn take_if_due(&mut self, interval: u64, before: Index, log: &StateMachine) {
         let interval = interval.max(1);
         if log.position().get() / interval == before.get() / interval {
@@ -43,12 +44,12 @@ impl Checkpoints {
         }
     }
 
-    /// Forgets this learner's checkpoints, because it has replaced its state with a snapshot.
+    /// Forgets this learner's state hashes, because it has replaced its state with a snapshot.
     pub(super) fn forget_own_hashes(&mut self) {
         self.own_hashes.clear();
     }
 
-    /// Sends the newest checkpoint to the other learners, unless it was already sent.
+    /// Sends the newest state hash to the other learners, unless it was already sent.
     pub(super) fn send_newest(&mut self, context: &Context, out: &mut Vec<Effect>) {
         let Some((&position, &(index, hash))) = self.own_hashes.last_key_value() else { return };
         if position == self.last_sent_position {
@@ -73,8 +74,8 @@ impl Checkpoints {
         std::mem::take(&mut self.peer_hashes_ahead)
     }
 
-    /// Compares `hash` with this learner's checkpoint at `position`. If they differ, returns the
-    /// index of the last value that was delivered at that checkpoint.
+    /// Compares `hash` with this learner's own state hash at `position`. If they differ, returns
+    /// the index of the last value that had been delivered at that position.
     pub(super) fn find_mismatch(&self, position: Index, hash: u128) -> Option<Index> {
         let &(index, own_hash) = self.own_hashes.get(&position)?;
         (own_hash != hash).then_some(index)

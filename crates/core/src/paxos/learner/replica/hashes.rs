@@ -1,5 +1,6 @@
-//! Remembers the state hash after each recent slot. In an audit, another learner asks for the hash
-//! after its own newest slot, and this learner may already be further.
+//! Remembers the state hash after each recent slot. Learners compare these hashes periodically,
+//! which is called an audit. Another learner asks for the hash after its own newest slot, and this
+//! learner may already be further.
 
 use std::collections::VecDeque;
 
@@ -29,9 +30,9 @@ impl RecentHashes {
     }
 }
 
-/// Returns the hash that learners compare in an audit. It combines the chained hash of everything
-/// that was written with a checksum of what the store really contains, which could differ after
-/// loading a file.
+/// Returns the hash that learners exchange to compare their states. It combines the running hash of
+/// all writes with a checksum of the store's actual contents. The checksum reveals a store that was
+/// loaded wrongly from a file.
 pub(crate) fn audit_hash_of(log: &StateMachine) -> u128 {
     log.hash() ^ u128::from(log.store().sum())
 }

@@ -1,32 +1,33 @@
-//! Estimates the size of the slots that contain requests to the keys. When another learner is far
-//! behind, this decides whether to send it those slots or the current state.
+//! Estimates the size of the slots that contain key-value requests. When another learner is far
+//! behind, the estimate decides whether to send it those slots or the current state.
 
 use std::collections::VecDeque;
 
 use crate::paxos::state_machine::{Delivered, StateMachine};
 use crate::types::Slot;
 
-/// The resolution of the estimate: one slot number is recorded for this many bytes.
+/// The resolution of the size estimate. Each time that this many more bytes of slots with key-value
+/// requests are delivered, the slot number is recorded as a milestone.
 const BYTES_PER_MILESTONE: usize = 1 << 20;
 
-/// The maximum number of recorded steps. Older ones are forgotten.
+/// The maximum length of `milestone_slots`. Older milestones are dropped.
 const MILESTONES_MAX: usize = 1 << 14;
 
-/// A coarse record of the delivered slots that contain requests to the keys.
+/// Estimates how many bytes of delivered slots contain key-value requests.
 #[derive(Debug)]
 pub(crate) struct KeyWriteSizes {
-    /// No slot after this one contains a request to the keys.
+    /// An upper bound for the last slot that contains a key-value request.
     last_key_request_slot: Slot,
-    /// A slot number for every [`BYTES_PER_MILESTONE`] of slots with key-value requests: the slot
-    /// in which that total was reached. Oldest first.
+    /// The slots in which the total size of slots with key-value requests grew by another
+    /// [`BYTES_PER_MILESTONE`]. Oldest first.
     milestone_slots: VecDeque<Slot>,
     /// The bytes of slots with key-value requests since the last entry of `milestone_slots`.
     bytes_since_milestone: usize,
 }
 
 impl KeyWriteSizes {
-    /// Starts counting after `log`. Its past slots are unknown, so if it has had any request, the
-    /// last one is assumed to be in its last slot.
+    /// Starts counting after the last slot of `log`. The contents of earlier slots are unknown. So
+    /// if `log` has ever applied a key-value request, its last slot is assumed to contain one.
     pub(super) fn new(log: &StateMachine) -> Self {
         let last_key_request_slot = if log.has_requests() { log.slot() } else { Slot::ZERO };
         Self { last_key_request_slot, milestone_slots: VecDeque::new(), bytes_since_milestone: 0 }
@@ -46,7 +47,8 @@ impl KeyWriteSizes {
         }
     }
 
-    /// Forgets the last request, because a snapshot is about to replace all delivered slots.
+    /// Resets the slot of the last key-value request, because a snapshot is about to replace all
+    /// delivered slots.
     pub(super) const fn forget_last_request(&mut self) {
         self.last_key_request_slot = Slot::ZERO;
     }
@@ -56,7 +58,8 @@ impl KeyWriteSizes {
         self.last_key_request_slot > slot
     }
 
-    /// Returns a rough lower bound for the bytes of the slots with requests, from `slot` on.
+    /// Returns a rough lower bound for the total bytes of the slots with key-value requests, from
+    /// `slot` on.
     pub(crate) fn bytes_from(&self, slot: Slot) -> usize {
         let earlier_milestones =
             self.milestone_slots.partition_point(|milestone| *milestone < slot);

@@ -29,12 +29,16 @@ use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 /// The state machine of a learner, and what the learner remembers of the slots applied to it.
 #[derive(Debug)]
 pub(super) struct Replica {
+    /// The state after the last delivered slot.
     log: StateMachine,
     recent_hashes: RecentHashes,
+    /// The state hashes that learners compare before format version 8.
     checkpoints: Checkpoints,
+    /// Estimates the size of the slots with key-value requests.
     key_writes: KeyWriteSizes,
-    /// Whether a checkpoint differed from another learner's, or the state comes from a foreign
-    /// backup. Unlike a dispute in an audit, this lasts until the learner restarts.
+    /// Whether the state is known to be wrong: its hash differed from another learner's, or it was
+    /// restored from a backup that the cluster did not begin with. This lasts until the learner
+    /// restarts, unlike a mismatch that `StateAudit` finds.
     has_diverged: bool,
 }
 
@@ -77,7 +81,8 @@ impl Replica {
         self.has_diverged
     }
 
-    /// Whether the format version in force has audits, which replace the checkpoint comparison.
+    /// Whether the cluster's format version supports audits, in which learners request each other's
+    /// state hashes. Audits replace the older comparison in `checkpoints`.
     pub(super) fn format_has_audits(&self) -> bool {
         self.log.format() >= FormatVersion::REPAIRS
     }
@@ -87,7 +92,8 @@ impl Replica {
         slot == self.log.slot().next() || planted(Bug::TakeAnyEntry)
     }
 
-    /// Returns the audit hash after `slot`, or `None` if the slot is too old or not delivered yet.
+    /// Returns the state hash after `slot`, for comparison with another learner. Returns `None` if
+    /// the slot is too old or not delivered yet.
     pub(super) fn hash_after(&self, slot: Slot) -> Option<u128> {
         let current = || (slot == self.log.slot()).then(|| audit_hash_of(&self.log));
         self.recent_hashes.get(slot).or_else(current)
@@ -120,7 +126,8 @@ impl Replica {
         assert!(log.position() >= position_before, "the position of the log only rises");
         assert!(log.format() >= format_before, "the format version only rises");
         if log.format() > format_before {
-            // Requests may be waiting at the leader until a learner reports the new version.
+            // Report the new format version at once. The leader may be holding back requests until
+            // a learner has reported it.
             report_timer.make_due_by(now);
         }
         self.checkpoints.take_if_due(context.settings().checkpoint_indices, position_before, log);
@@ -148,7 +155,8 @@ impl Replica {
         self.log.free(steps);
     }
 
-    /// Takes the keys out. The replica is unusable until [`Replica::replace_log`].
+    /// Takes the key-value store out of the state machine. The replica is unusable until
+    /// [`Replica::replace_log`].
     pub(super) fn take_store(&mut self) -> Store {
         self.key_writes.forget_last_request();
         self.log.take_store()
@@ -166,9 +174,8 @@ impl Replica {
         !std::mem::replace(&mut self.has_diverged, true)
     }
 
-    /// Compares the hashes that other learners sent for positions which this learner had not
-    /// reached yet. Then sends them this learner's newest checkpoint. Call this after slots were
-    /// applied.
+    /// Compares the stored hashes of learners that were ahead with this learner's own. Then sends
+    /// this learner's newest state hash to the other learners. Call this after slots were applied.
     pub(super) fn compare_and_send_checkpoints(
         &mut self,
         context: &Context,

@@ -27,14 +27,16 @@ use crate::types::{
 /// The state of a learner that is looking for its epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
+    /// Collects the acceptors' replies, until a quorum confirms an epoch.
     discovery: EpochDiscovery,
     /// Whether any message has arrived from a node that is in an epoch.
     has_heard_of_epoch: bool,
     /// Whether the learner must not help to form an empty cluster. It may still join an existing
     /// cluster, or one that begins with a backup.
     must_not_form_empty_cluster: bool,
-    /// `None` if the learner has no data. It cannot create an empty state machine yet, because the
-    /// memory limits of a state machine come from the epoch.
+    /// The backup from which the learner was restored, or `None` if the learner has no data. In
+    /// that case it has no state machine yet, because the memory limits of a state machine come
+    /// from the epoch.
     backup: Option<Box<Backup>>,
 }
 
@@ -56,6 +58,7 @@ impl Joining {
         self.backup.as_ref().map(|backup| &backup.replica)
     }
 
+    /// Keeps this learner from helping to form a new, empty cluster.
     pub(crate) const fn only_join(&mut self) {
         self.must_not_form_empty_cluster = true;
     }
@@ -78,7 +81,8 @@ impl Joining {
             return self.on_identity(common, identity, out);
         }
         if let ToLearner::Epoch(epoch) = &message {
-            // A single node proves nothing, but the acceptors that it names are worth asking.
+            // One node's claim does not prove the epoch. But remember its acceptors, so that they
+            // are asked to confirm it.
             if let Some(epoch) = epoch {
                 self.discovery.add_hinted_epoch(epoch);
             }
@@ -115,7 +119,8 @@ impl Joining {
         if report_timer.restart_if_due(now, context.settings().report) {
             self.ask_for_epoch(context, out);
             if let Some(replica) = self.replica() {
-                // There is no leader to propose to, but the restored revisions begin to age.
+                // Only record when the restored revisions were first seen, so that they begin to
+                // age. There is no leader yet to propose a compaction to.
                 history.tick(now, context, replica.log().store(), None, ticks, out);
             }
             repair.tick(now, context, catch_up.has_no_source_for_slots(), out);
@@ -125,11 +130,12 @@ impl Joining {
         }
     }
 
-    /// Delivers slots that were recovered from the learner's own damaged files. A restored learner
-    /// that has lost its segments restarts from its backup, so these slots can arrive before the
-    /// epoch is known.
+    /// Applies slots that were recovered from the learner's own damaged files.
     ///
-    /// This is [`Member::on_entries`] without the votes, snapshots and read rounds of a member.
+    /// This can happen before the epoch is known: if a learner was restored from a backup and later
+    /// loses its log segments, it restarts from that backup. Once it knows the epoch,
+    /// [`Member::on_entries`] does this job, and also updates the votes, downloads and waiting
+    /// reads.
     pub(crate) fn on_salvaged(
         &mut self,
         common: &mut CommonState,
@@ -169,7 +175,8 @@ impl Joining {
         common.fetcher(replica.log().slot()).continue_after_entries(now, &progress, out);
     }
 
-    /// Handles an acceptor's statement of its epoch. Returns the next state if the learner joins.
+    /// Handles an acceptor's report of its epoch. Returns the `Member` state once a quorum has
+    /// confirmed an epoch that this learner can join.
     fn on_identity(
         &mut self,
         common: &mut CommonState,
@@ -200,20 +207,21 @@ impl Joining {
     /// form a new cluster only after all learners have replied.
     fn reply_to_ask_epoch(&self, context: &Context, from: NodeId) -> Option<Outbound> {
         if context.peers.acceptors.contains(&AcceptorId(from)) {
-            // An acceptor can only be told of an epoch that has begun.
+            // Do not reply to an acceptor. It can only be sent an epoch that has begun, and this
+            // learner knows none.
             return None;
         }
         let epoch = self.backup.as_ref().map(|backup| backup.epoch.clone());
         if epoch.is_none() && context.disk.condition.has_aside {
-            // Files in quarantine show that this learner had data. Its silence keeps the proposers
-            // from forming an empty cluster.
+            // Damaged files in quarantine show that this learner once had data. Stay silent,
+            // because proposers form an empty cluster only after every learner has replied.
             return None;
         }
         Some(if context.peers.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
         } else if epoch.is_none() && self.must_not_form_empty_cluster {
-            // `Joins` is never sent to an older binary. Such a proposer gets no reply, and so forms
-            // no cluster either.
+            // An older binary cannot read `Joins`, so the message is never sent to one. Such a
+            // proposer gets no reply, and so forms no cluster either.
             Outbound::Proposer(ProposerId(from), ToProposer::Joins)
         } else {
             Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
@@ -239,12 +247,12 @@ impl Joining {
 }
 
 impl Backup {
-    /// Whether the cluster of the epoch `found` may have begun with something other than this
-    /// backup.
+    /// Whether the cluster in the epoch `found` may have begun with other data than this backup.
     ///
-    /// Only the first epoch of a cluster names its backup. A learner that has lost its segments to
-    /// damage is back at the checkpoint of its restore, and may have the only copy of it. So such a
-    /// learner joins any later epoch that is plausible, and the comparison of state hashes decides.
+    /// Only the first epoch of a cluster names its backup, so a later epoch cannot be checked
+    /// exactly. A learner that has lost its log segments restarts from its backup, and may have the
+    /// only copy of it. So until it has caught up, the learner accepts any later epoch that is
+    /// plausible. The comparison of state hashes then decides.
     fn may_not_be_origin_of(&self, found: &Epoch, has_caught_up: bool) -> bool {
         if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
             return found.limits != self.epoch.limits || found.seal() <= self.epoch.seal();

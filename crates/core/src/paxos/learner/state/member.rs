@@ -43,12 +43,16 @@ pub(crate) struct Member {
     votes: Votes,
     /// The highest ballot in any vote, chosen value or heartbeat.
     leader: Option<Ballot>,
-    /// The highest vote of each acceptor in this epoch. An acceptor is reminded of it, so that it
-    /// notices if it has restarted from an old copy of its directory.
+    /// The highest vote of each acceptor in this epoch. The learner sends each acceptor its own
+    /// highest vote, so that the acceptor notices if it has restarted from an old copy of its
+    /// directory.
     acceptor_high_water_marks: HighWaterMarks,
+    /// Tells nodes in an older epoch about this one, and asks nodes in a newer epoch for theirs.
     epoch_announcer: EpochAnnouncer,
     reports: Reports,
+    /// Compares this learner's state hash with those of the other learners.
     audit: StateAudit,
+    /// The snapshots that are being sent to other learners.
     uploads: Uploads,
 }
 
@@ -116,7 +120,8 @@ impl Member {
             && common.catch_up.highest_known_slot() > self.delivered_slot()
     }
 
-    /// See [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
+    /// Whether the learner is unlikely to deliver the newest slot soon. See
+    /// [`Learner::is_far_behind`](crate::paxos::learner::Learner::is_far_behind).
     pub(crate) fn is_far_behind(&self, common: &CommonState) -> bool {
         let CommonState { context, catch_up, download, .. } = common;
         if context.disk.is_paused || catch_up.has_no_source_for_slots() {
@@ -130,7 +135,8 @@ impl Member {
                 || catch_up.is_in_long_transfer(context.settings().resend))
     }
 
-    /// Creates a renewal responder, or returns `None` if it could confirm no renewal.
+    /// Creates a responder that confirms lease renewals while the learner applies a slow slot.
+    /// Returns `None` if it could confirm no renewal.
     pub(crate) fn renewal_responder(&self, context: &Context) -> Option<RenewalResponder> {
         // The responder can only count this epoch's votes. Those exist only for the slots after the
         // seal, the slot that ended the previous epoch.
@@ -148,15 +154,17 @@ impl Member {
         self.log().slot()
     }
 
-    /// Whether the learner keeps votes and values for `slot`. Earlier slots are already delivered.
-    /// Later slots are fetched when their turn comes, which bounds the memory for votes.
+    /// Whether `slot` is among the next `window_slots` slots, for which the learner keeps votes and
+    /// values. Earlier slots are already delivered. Later slots are fetched when the learner
+    /// reaches them, which bounds the memory for votes.
     fn is_in_vote_window(&self, context: &Context, slot: Slot) -> bool {
         let next = self.delivered_slot().next();
         (next..next.plus(context.window_slots())).contains(&slot)
     }
 
-    /// Returns the leader to which this learner may submit its own commands (ticks and
-    /// compactions). A learner that is far behind submits none: they would refer to an old state.
+    /// Returns the leader to which this learner may submit its own commands: clock readings for
+    /// leases, and compactions. Returns `None` if the learner is far behind, because its commands
+    /// would refer to an old state.
     fn leader_for_commands(&self, common: &CommonState) -> Option<ProposerId> {
         self.leader.filter(|_| !self.is_far_behind(common)).map(|ballot| ballot.proposer)
     }
@@ -225,7 +233,8 @@ impl Member {
             ToLearner::Identity(identity) => self.on_identity(common, now, identity, out),
             ToLearner::Epoch(Some(epoch)) => self.on_epoch(common, now, epoch, out),
             ToLearner::AskEpoch => self.on_ask_epoch(&common.context, from, out),
-            // A node without an epoch has no news, and the host serves forwarded reads itself.
+            // Nothing to do. A node without an epoch has no news, and forwarded reads (`Questions`)
+            // are served by the task that runs the learner.
             ToLearner::Epoch(None) | ToLearner::Questions { .. } => {}
         }
     }
@@ -248,10 +257,12 @@ impl Member {
         }
     }
 
+    /// Handles a change in the set of other nodes.
     pub(crate) const fn on_peers(&mut self) {
         self.reports.on_peers();
     }
 
+    /// Ends an iteration of the event loop: delivers the chosen slots, and starts pending work.
     #[inline]
     pub(crate) fn flush(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
         self.deliver_chosen(common, now, out);
@@ -305,7 +316,8 @@ impl Member {
         common.ticks.deadline().map_or(deadline, |tick_at| deadline.min(tick_at))
     }
 
-    /// Does the work that shares the timer of the reports.
+    /// Does the periodic work, once per report interval: compares state hashes, reports progress,
+    /// compacts history, requests lost values, and drops stalled uploads.
     fn run_reports_audit_and_repairs(
         &mut self,
         common: &mut CommonState,
@@ -317,7 +329,8 @@ impl Member {
         if self.audit.is_due(now) && self.replica.format_has_audits() {
             let epoch = self.membership.epoch();
             self.audit.start_next_round(now, context, epoch, self.replica.log(), repair, out);
-            // The repeated reports then leave in the same network write as the audit's requests.
+            // Repeat the progress reports now, so that they share a network write with the requests
+            // for state hashes.
             self.reports.force_next_report();
         }
         self.send_progress_reports(context, out);
@@ -362,12 +375,14 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         if identity.epoch.as_ref() == Some(self.membership.epoch()) {
-            // The acceptor may have joined this epoch with an old copy of its directory.
+            // Remind the acceptor of its highest vote. It may have joined this epoch with an old
+            // copy of its directory, and must notice that.
             out.extend(
                 self.acceptor_high_water_marks.reminder_for(identity.acceptor).map(Effect::Send),
             );
         }
-        // An epoch that is not in force yet may never begin.
+        // Follow the acceptor's epoch only if it is marked active. Otherwise the cluster is still
+        // being formed, and that epoch may never begin.
         if let Some(epoch) = identity.epoch.filter(|_| identity.active) {
             self.on_epoch(common, now, epoch, out);
         }
@@ -445,12 +460,12 @@ impl Member {
 
 // Learning and delivering slots.
 impl Member {
-    /// Counts an acceptor's vote. Delivery waits for the flush, so that all slots that are chosen
-    /// in one iteration of the event loop share their notices.
+    /// Counts an acceptor's vote. The slot is delivered later, in `flush`, so that all slots chosen
+    /// in one iteration of the event loop share one message to each gateway.
     fn on_vote(&mut self, common: &mut CommonState, vote: Vote) {
         self.acceptor_high_water_marks.record_reply(vote.acceptor, vote.ballot, vote.slot);
         self.observe_leader_ballot(vote.ballot);
-        // Even a vote outside the window shows how far the log has grown.
+        // Even a vote that is too far ahead to be counted shows how far the log has grown.
         common.catch_up.raise_highest_known_slot(vote.slot);
         if self.is_in_vote_window(&common.context, vote.slot) {
             self.votes.count_vote(vote);
@@ -507,9 +522,9 @@ impl Member {
             && next <= succession.seal
         {
             // These slots belong to earlier epochs, so this epoch's acceptors have no votes for
-            // them. They must come from other learners. Only the last one, the seal that ended the
-            // previous epoch, can be rebuilt from this epoch. The first epoch of a restored cluster
-            // has no such seal, because it follows a backup.
+            // them. They must come from other learners. The exception is the last one, the seal: it
+            // holds the command that began this epoch, and can be rebuilt from the epoch itself.
+            // The first epoch of a restored cluster has no seal, because it follows a backup.
             let is_seal = next == succession.seal && succession.number > 1;
             return is_seal
                 .then(|| Chosen { ballot: succession.ballot, batch: Batch::seal(epoch) });
@@ -546,7 +561,7 @@ impl Member {
         true
     }
 
-    /// Handles an acceptor's reply in a quorum round for reads.
+    /// Handles an acceptor's reply with its highest vote, which linearizable reads are waiting for.
     fn on_highest_vote(
         &self,
         common: &mut CommonState,
@@ -576,9 +591,9 @@ impl Member {
         let VotesReply { acceptor, votes, next_slot, trimmed_slot } = reply;
         common.catch_up.on_votes(trimmed_slot, next_slot);
         let before = self.delivered_slot();
-        // Keep votes beyond the window too, because a page has a limited size and they would only
-        // be fetched again. The exception is a learner that cannot deliver, because of a gap or a
-        // pause: its pages would pile up.
+        // Keep votes beyond `window_slots` too: a page has a limited size, and they would only be
+        // fetched again. But drop them if the learner cannot deliver, because the next slot is
+        // trimmed or its disk is full. The pages would pile up then.
         let ignores_window = trimmed_slot <= before && !common.context.disk.is_paused;
         let window_end = before.next().plus(common.context.window_slots());
         for accepted in votes {
@@ -609,7 +624,7 @@ impl Member {
     ) {
         common.catch_up.on_entries(reply.sender_last_slot);
         if common.context.disk.is_paused && reply.from != common.context.me() {
-            // The disk has no space for these slots. They are fetched again after the pause.
+            // The disk has no space for these slots. They are fetched again once it has space.
             return;
         }
         let mut progress = PageProgress::before_applying(&reply, self.log());
@@ -651,8 +666,8 @@ impl Member {
         }
     }
 
-    /// Takes the keys out of the state machine, and drops the copies of them that were offered to
-    /// other learners.
+    /// Prepares to install a snapshot: takes the key-value store out of the state machine. Also
+    /// drops the copies of that store that were kept for sending to other learners.
     pub(crate) fn begin_install(&mut self) -> Store {
         self.uploads.state_offers_mut().clear();
         self.replica.take_store()
@@ -692,8 +707,9 @@ impl Member {
 // Reports and repairs.
 impl Member {
     /// Returns the slot to report as durable: the last one with which this learner could restart.
-    /// Acceptors trim their journals by these reports, so the slot is zero while a restart might
-    /// lose slots, or while the state is disputed.
+    /// Acceptors trim their journals according to these reports. So the slot is zero while a
+    /// restart might lose slots, or while this learner's state hash conflicts with another
+    /// learner's.
     fn safe_slot(&self, context: &Context) -> Slot {
         let is_at_risk = context.disk.condition.is_at_risk && !planted(Bug::DurableWhileDamaged);
         if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { context.disk.durable_slot }

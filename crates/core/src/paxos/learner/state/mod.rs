@@ -8,8 +8,8 @@
 //!  an epoch on disk ──────────────────────────────────┘
 //! ```
 //!
-//! A member never returns to joining. A host that must start over creates a new learner. Slots that
-//! take long to apply need no state of their own, because the host moves the entire learner to
+//! A member never returns to joining: to start over, the caller creates a new learner. Slots that
+//! take long to apply need no state of their own, because the caller moves the entire learner to
 //! another thread.
 
 mod joining;
@@ -43,7 +43,8 @@ impl State {
         let Some((epoch, log)) = kept else { return Self::Joining(Joining::default()) };
         let replica = Replica::new(log);
         if !epoch.has_members() {
-            // A restore writes an epoch without members, because the new cluster is not formed yet.
+            // This learner was restored from a backup. Its epoch has no members, because the new
+            // cluster is not formed yet.
             return Self::Joining(Joining::restored(epoch, replica));
         }
         let membership = Membership::new(epoch).expect("an epoch with acceptors has a majority");
@@ -92,18 +93,21 @@ impl State {
     }
 }
 
-/// The components that exist in both states, and keep their data when the learner joins an epoch.
-/// Even a joining learner queues reads, hears of damage, and may have a restored state to look
-/// after.
+/// The components that a learner has both while joining and as a member. They keep their data when
+/// the learner joins an epoch. Even a joining learner queues reads, is told of damaged files, and
+/// may have a state from a backup.
 #[derive(Debug)]
 pub(super) struct CommonState {
     pub(super) context: Context,
     pub(super) report_timer: ReportTimer,
     pub(super) reads: Reads,
     pub(super) catch_up: CatchUp,
+    /// The snapshot that is being received from another learner, if any.
     pub(super) download: SnapshotDownload,
     pub(super) repair: Repairs,
+    /// Proposes the clock readings that make leases expire.
     pub(super) ticks: LeaseTicks,
+    /// Compacts the old revisions of the key-value store.
     pub(super) history: HistoryCompactor,
 }
 
@@ -129,7 +133,8 @@ impl CommonState {
         self.context.config.settings = settings;
     }
 
-    /// Returns the deadline of the work that is done in both states.
+    /// Returns the deadline of the work that a learner does both while joining and as a member:
+    /// periodic reports, and freeing compacted history.
     #[inline]
     pub(super) fn deadline(&self) -> Instant {
         let report_at = self.report_timer.deadline();
@@ -147,7 +152,8 @@ impl CommonState {
         Fetcher::new(&mut self.catch_up, &mut self.download, &self.context, delivered)
     }
 
-    /// Queues a one-time notification for the log's writer when the log on disk has caught up.
+    /// Once the learner has caught up and those slots are durable, queues a notification for the
+    /// writer of the log files. This happens only once.
     #[inline]
     fn report_caught_up(&mut self) {
         if self.has_stored_catch_up() {

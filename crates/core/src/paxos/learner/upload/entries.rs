@@ -29,6 +29,7 @@ pub struct DiskEntries {
     from_slot: Slot,
     /// The last durable slot. The scan stops there.
     last_durable_slot: Slot,
+    /// The size limit of the page. The first entry may exceed it.
     bytes_max: usize,
 }
 
@@ -84,6 +85,7 @@ impl DiskEntries {
 /// Collects the entries for one message.
 struct PageBuilder {
     entries: Vec<Accepted>,
+    /// The size that `entries` take in a message.
     bytes: usize,
     bytes_max: usize,
 }

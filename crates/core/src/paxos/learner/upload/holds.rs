@@ -11,16 +11,16 @@ use crate::paxos::message::SnapshotPart;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, Slot};
 
-/// The log is kept for a downloading learner until it has made no progress for this many resend
-/// intervals.
+/// While another learner downloads a snapshot, the log after it is kept (a hold). The hold expires
+/// after this many resend intervals without progress.
 const HOLD_EXPIRY_RESEND_INTERVALS: u32 = 60;
 
 /// The assumed speed at which a receiver installs a snapshot. It sends no requests while it
 /// installs, so the log is kept for that much longer.
 const INSTALL_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// The most time that is allowed for installing a snapshot, whatever offset the receiver claims to
-/// have reached.
+/// The longest time for which the log is kept while a receiver installs a snapshot, in seconds. The
+/// cap applies whatever offset the receiver claims to have reached.
 const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 
 /// For each learner that has requested a snapshot, a *hold* that keeps the log from being deleted.
@@ -28,6 +28,7 @@ const INSTALL_SECONDS_MAX: u64 = 6 * 3600;
 #[derive(Debug, Default)]
 pub(super) struct LogHolds(BTreeMap<LearnerId, LogHold>);
 
+/// Keeps the log from being deleted while one other learner downloads it.
 #[derive(Debug)]
 struct LogHold {
     /// The furthest point that the learner has requested.
@@ -35,7 +36,8 @@ struct LogHold {
     expires_at: Instant,
 }
 
-/// How far a learner has come in a transfer. A greater value is further.
+/// How far another learner has come in downloading a snapshot and the slots after it. Later
+/// progress compares as greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct TransferProgress {
     /// The learner needs the log after this slot.
@@ -43,7 +45,8 @@ struct TransferProgress {
     requested: RequestedData,
 }
 
-/// What a learner has requested. The variants are in the order of a transfer.
+/// What a downloading learner has requested. The variants are ordered as in a download: first the
+/// parts of the snapshot, then the slots after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RequestedData {
     /// The learner has requested the part of the snapshot that begins at this byte offset.
@@ -53,15 +56,16 @@ enum RequestedData {
 }
 
 impl LogHolds {
-    /// Extends the hold of `learner`, unless it has expired.
+    /// Keeps the log for `learner` longer, by the duration `by`. Does nothing if its hold has
+    /// already expired.
     pub(super) fn extend_hold(&mut self, now: Instant, learner: LearnerId, by: Duration) {
         if let Some(hold) = self.0.get_mut(&learner).filter(|hold| now < hold.expires_at) {
             hold.expires_at = hold.expires_at + by;
         }
     }
 
-    /// Returns a slot such that the log after it must not be deleted, or `None` if no hold is
-    /// active.
+    /// Returns the slot after which the log must not be deleted, because other learners are
+    /// downloading it. Returns `None` if no download is active.
     pub(super) fn held_slot(&self, now: Instant) -> Option<Slot> {
         let active = self.0.values().filter(|hold| now < hold.expires_at);
         active
@@ -70,7 +74,8 @@ impl LogHolds {
             .filter(|_| !planted(Bug::DeleteFetched))
     }
 
-    /// Creates or renews a hold, because `part` of a snapshot is being sent to `learner`.
+    /// Keeps the log after the snapshot from being deleted, because `part` of that snapshot is
+    /// being sent to `learner`.
     pub(super) fn hold_log_for_part(
         &mut self,
         now: Instant,
@@ -83,8 +88,8 @@ impl LogHolds {
         self.renew_on_progress(now, resend, learner, progress);
     }
 
-    /// Moves the hold of `learner` forward, because it requests the slots from `from_slot` on. A
-    /// learner that has not just fetched a snapshot gets no hold.
+    /// Keeps the slots from `from_slot` on for `learner`, which is requesting them, and releases
+    /// the earlier ones. This applies only to a learner that has just downloaded a snapshot.
     pub(super) fn hold_log_for_slots(
         &mut self,
         now: Instant,
@@ -99,7 +104,8 @@ impl LogHolds {
         }
     }
 
-    /// Replaces the hold of `learner`, if it has none or has made progress.
+    /// Creates the hold that keeps the log for `learner`. An existing hold is renewed only if
+    /// `progress` is further than before.
     fn renew_on_progress(
         &mut self,
         now: Instant,

@@ -26,14 +26,17 @@ use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 pub(super) struct FetchRequest {
     pub(super) learner: LearnerId,
     pub(super) from_slot: Slot,
-    /// The next part, if the learner is downloading a snapshot from this one.
+    /// The next part to send, if the requesting learner is downloading a snapshot from this
+    /// learner.
     pub(super) part: Option<SnapshotPart>,
 }
 
 /// The transfers of snapshots to other learners.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
+    /// The copies of the current state that other learners are downloading.
     state_offers: StateOffers,
+    /// Keeps the log from being deleted while other learners download it.
     log_holds: LogHolds,
 }
 
@@ -55,9 +58,10 @@ impl Uploads {
         let empty_page =
             || Effect::Send(Outbound::Learner(to, entries_message(context, Vec::new())));
         if disk.condition.awaits_epoch && !planted(Bug::ShareBackupEarly) {
-            // This learner was restored from a backup, and has not stored the first epoch yet. If
-            // the others got a copy now, they could change the members. After a crash, this learner
-            // could then no longer tell that their cluster began with its backup.
+            // Send nothing yet: this learner was restored from a backup, and has not stored the
+            // first epoch. With a copy of the backup, the others could change the members. If this
+            // learner then crashed, it could not tell from the later epoch that the cluster began
+            // with its backup.
             return empty_page();
         }
         let may_copy_state = audit.may_send_state_to(to);
@@ -65,8 +69,8 @@ impl Uploads {
             && let Some(part) =
                 self.state_offers.offer_state_part(now, context, epoch, replica, request)
         {
-            // The stream of the current state reads its values from the entire log, so keep all of
-            // the log from being deleted.
+            // The current state is sent together with the list's values, which are read from the
+            // entire log. So keep all of the log from being deleted.
             self.log_holds.hold_log_for_part(
                 now,
                 resend,
@@ -75,9 +79,9 @@ impl Uploads {
             );
             return Effect::SendSnapshot { to, part };
         }
-        // Send a snapshot in place of deleted slots. Value files may still have the values of those
-        // slots, but not their writes to the keys, so entries from them would build a different
-        // store.
+        // Send a snapshot in place of deleted slots. The files with old values may still have
+        // entries for those slots. But these entries omit the writes to the keys, so the receiver
+        // would build a different store from them.
         let sends_value_files =
             disk.deleted_index == Index::ZERO && planted(Bug::SendVolumeAsSlots);
         if from_slot <= disk.deleted_slot && !sends_value_files {
@@ -107,7 +111,8 @@ impl Uploads {
         &mut self.state_offers
     }
 
-    /// Drops the offers that have stalled. Call this once per report interval.
+    /// Drops the copies of the state whose download by another learner has stalled. Call this once
+    /// per report interval.
     pub(super) fn expire_offers(&mut self, now: Instant, settings: &LearnerSettings) {
         // Before the first part is sent, the size of the state is measured, which takes a while if
         // it is large. The receiver cannot make progress meanwhile, so keep the log for it that

@@ -2,8 +2,8 @@
 //! (ADR 0059).
 //!
 //! If keys are overwritten often, the oldest snapshot and all the slots after it are several times
-//! as large as the current state. They are still sent if those slots contain no writes to the keys,
-//! or if the current state cannot be read.
+//! as large as the current state. The snapshot and the slots are still sent if those slots contain
+//! no writes to the keys, or if the current state cannot be read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,19 +17,21 @@ use crate::paxos::message::SnapshotPart;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 
-/// An offer expires after this many resend intervals if the other learner does not request a second
-/// part. It must expire, because it keeps overwritten values in memory.
+/// An offer is a copy of the current state that is kept for another learner to download. It expires
+/// after this many resend intervals if that learner does not request a second part. It must expire,
+/// because it keeps overwritten values in memory.
 const UNUSED_OFFER_EXPIRY_RESEND_INTERVALS: u32 = 60;
 
-/// An offer that is being downloaded, or has failed, expires after this many resend intervals
-/// without progress.
+/// A copy of the state that another learner is downloading (an offer) expires after this many
+/// resend intervals without progress. So does an offer that has failed.
 const STALLED_OFFER_EXPIRY_RESEND_INTERVALS: u32 = 400;
 
 /// The copies of the state that are offered to other learners, at most one for each learner.
 #[derive(Debug, Default)]
 pub(crate) struct StateOffers(BTreeMap<LearnerId, StateOffer>);
 
-/// A copy of the state after `slot`, and how far its transfer has come.
+/// A copy of the state after `slot`, which one other learner may download, and the progress of that
+/// download.
 #[derive(Debug)]
 struct StateOffer {
     slot: Slot,
@@ -40,22 +42,23 @@ struct StateOffer {
     stage: StreamStage,
 }
 
+/// The state of the stream that encodes a copy of the state for another learner.
 #[derive(Debug)]
 enum StreamStage {
     /// No part has been read yet, so there is no stream, only the copy of the state.
     New(Box<(Epoch, Snapshot)>),
-    /// The stream was lent out at this time, so that a part can be read from it.
+    /// The caller has borrowed the stream since this time, to read the next part from it.
     Lent(Instant),
     /// The stream is waiting for the next request.
     Ready(Box<StateStream>),
-    /// The state could not be read, or arrived damaged. The offer is remembered, so that the next
+    /// The state could not be read, or arrived damaged. The failure is remembered, so that the next
     /// requests get the oldest snapshot instead of another attempt.
     Failed,
 }
 
 impl StateOffers {
-    /// Returns the part of the current state with which to reply to `request`. Returns `None` if
-    /// entries or the oldest snapshot are the better reply.
+    /// Returns the part of the current state that the requesting learner should get next. Returns
+    /// `None` if it should get log entries or the oldest snapshot on disk instead.
     pub(super) fn offer_state_part(
         &mut self,
         now: Instant,
@@ -67,11 +70,13 @@ impl StateOffers {
         let FetchRequest { learner, from_slot, part } = request;
         let deleted = context.disk.deleted_slot;
         let is_downloading = |slot| part.is_some_and(|part| part.slot == slot);
-        // An offer is obsolete once the learner is past it, or the slots after it are deleted.
+        // Drop the earlier copy of the state if the learner is already past it, or if the slots
+        // that follow it are deleted.
         let previous = self.0.remove(&learner).filter(|offer| offer.slot >= from_slot.max(deleted));
         let offer = match previous {
             Some(offer) if is_downloading(offer.slot) => offer,
-            // Do not interrupt a download of the oldest snapshot either.
+            // Send no copy of the state if the slots are the better reply, or if the learner is
+            // already downloading the oldest snapshot.
             _ if !should_offer_current_state(context, replica, from_slot)
                 || is_downloading(deleted) =>
             {
@@ -98,9 +103,9 @@ impl StateOffers {
         Some(SnapshotPart { slot: offer.slot, offset })
     }
 
-    /// Lends out the stream that is offered to `learner`, if it contains the state after `slot`.
-    /// `open` creates the stream on first use. Returns `None` if there is no such offer, or if its
-    /// stream is already lent or has failed.
+    /// Lends the caller the stream that encodes the state after `slot` for `learner`. `open`
+    /// creates the stream on first use. Returns `None` if no such copy of the state is kept, or if
+    /// its stream is already lent or has failed.
     pub(crate) fn lend_stream(
         &mut self,
         now: Instant,
@@ -126,7 +131,8 @@ impl StateOffers {
         learner: LearnerId,
         stream: Option<Box<StateStream>>,
     ) {
-        // The offer may have been dropped, replaced or withdrawn while the stream was lent out.
+        // While the caller had the stream, this copy of the state may have been dropped, replaced
+        // or marked as failed.
         let Some(offer) = self.0.get_mut(&learner) else { return };
         let StreamStage::Lent(since) = offer.stage else { return };
         // The time that the sender spent reading does not count as a stall of the receiver.
@@ -137,7 +143,7 @@ impl StateOffers {
         }
     }
 
-    /// Marks the offer to `learner` as failed, because it was unreadable or arrived damaged.
+    /// Records that the copy of the state for `learner` could not be read, or arrived damaged.
     pub(crate) fn mark_failed(&mut self, now: Instant, learner: LearnerId) {
         if let Some(offer) = self.0.get_mut(&learner) {
             offer.highest_requested_offset = 0;
@@ -150,7 +156,7 @@ impl StateOffers {
         self.0.clear();
     }
 
-    /// Returns the learners whose first part is still being prepared.
+    /// Returns the learners for which the first part of the state is still being prepared.
     pub(super) fn learners_awaiting_first_part(&self) -> impl Iterator<Item = LearnerId> {
         let is_measured = |offer: &StateOffer| {
             offer.highest_requested_offset == 0 && matches!(offer.stage, StreamStage::Lent(_))
@@ -158,7 +164,8 @@ impl StateOffers {
         self.0.iter().filter(move |(_, offer)| is_measured(offer)).map(|(learner, _)| *learner)
     }
 
-    /// Drops the offers that have made no progress for too long, unless their stream is lent.
+    /// Drops the copies of the state whose download has made no progress for too long. A copy stays
+    /// while the caller is reading a part from it.
     pub(super) fn drop_stalled(&mut self, now: Instant, resend: Duration) {
         self.0.retain(|_, offer| {
             let is_untaken =
@@ -188,9 +195,9 @@ fn should_offer_current_state(context: &Context, replica: &Replica, from_slot: S
     // would write several checkpoints while it applied them.
     let is_cheaper = missing_bytes > prompt_bytes.max(state_bytes / 10 * 9)
         || missing_bytes / 2 > state_bytes.max(prompt_bytes / 8);
-    // If the log has appended values (`index` is not zero), send the slots as long as they exist.
-    // The receiver must prefer them to the snapshot of another learner that has deleted those
-    // values.
+    // If the list has any values (`index` is not zero), send the slots as long as they exist, even
+    // if the state is smaller. Another learner may have deleted those values, and the receiver must
+    // prefer these slots to that learner's snapshot.
     (from_slot <= deleted || is_cheaper && log.index() == Index::ZERO)
         && replica.key_writes().has_request_after(deleted)
         && context.state_part_bytes_max.is_some()

@@ -20,8 +20,9 @@ const PRE_VOTE_REPEAT_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// One round of the pre-vote.
 ///
-/// The round succeeds when a phase-1 quorum has reported no leader. A heartbeat or the timeout ends
-/// it, and the proposer follows again. Meanwhile the proposer refuses all commands.
+/// The round succeeds when a phase-1 quorum has reported that it hears no leader. If a heartbeat
+/// arrives or the round times out first, the proposer becomes a follower again. During the round,
+/// the proposer refuses all commands.
 #[derive(Debug)]
 pub(crate) struct Asking {
     /// Identifies the replies to this round.
@@ -35,7 +36,7 @@ pub(crate) struct Asking {
 }
 
 impl Asking {
-    /// Sends the request to every acceptor of the epoch.
+    /// Begins a pre-vote: asks every acceptor of the epoch whether a leader is alive.
     pub(super) fn start(shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) -> Self {
         let nonce = shared.random.next_nonce();
         for &acceptor in shared.cluster.acceptors() {
@@ -77,8 +78,8 @@ impl Asking {
             return Some(Transition::GiveUp { extra_wait: Duration::ZERO });
         }
         if self.repeat_pre_vote_at.is_some_and(|repeat_pre_vote_at| now >= repeat_pre_vote_at) {
-            // All responders must reply again, because those that had lost the leader may hear it
-            // again by now.
+            // Discard the earlier replies. An acceptor that reported no leader may be receiving
+            // heartbeats again by now.
             let earlier = std::mem::replace(self, Self::start(shared, now, out));
             if planted(Bug::AddOldAnswers) {
                 self.acceptors_without_leader = earlier.acceptors_without_leader;
@@ -97,12 +98,14 @@ impl Asking {
         has_leader: bool,
     ) -> Option<Transition> {
         if nonce != self.nonce {
-            // The reply belongs to an earlier round, or to a probe of the round trip.
+            // The reply belongs to an earlier pre-vote, or to a request that only measured the
+            // round-trip time.
             return None;
         }
         if has_leader {
-            // The links of a killed process break one after the other, so this responder may notice
-            // the loss in a moment. Ask again whenever the time since the loss has doubled.
+            // This acceptor still reports a leader. But the links of a killed process break one
+            // after the other, so it may notice the loss in a moment. Ask again whenever the time
+            // since this proposer lost its link has doubled.
             if let Some(leader_link_lost_at) =
                 shared.leadership.leader_link_lost_at().filter(|_| !planted(Bug::AskOnce))
             {

@@ -15,8 +15,8 @@ use crate::types::planted::{Bug, planted};
 /// A proposer that waits, either for the next heartbeat of the leader or for its turn to start an
 /// election.
 ///
-/// A follower refuses all commands. Each heartbeat replaces this value, and so restarts the wait.
-/// When the wait is over, [`Self::tick`] begins a pre-vote.
+/// A follower refuses all commands. Each heartbeat creates a new `Following`, and so restarts the
+/// wait. When the wait is over, [`Self::tick`] begins a pre-vote.
 #[derive(Debug)]
 pub(crate) struct Following {
     /// When to ask the acceptors whether there is a leader.
@@ -24,7 +24,8 @@ pub(crate) struct Following {
 }
 
 impl Following {
-    /// Waits for a random time, plus the election timeout if a leader is alive.
+    /// Creates a follower that starts a pre-vote after a random time, plus the election timeout if
+    /// a leader is alive.
     pub(super) fn new(shared: &mut Shared, now: Instant) -> Self {
         let jitter = shared.random.jitter(shared.config.settings.timeout / 2);
         let wait = match shared.live_leader(now) {
@@ -34,7 +35,8 @@ impl Following {
         Self { start_pre_vote_at: now + wait }
     }
 
-    /// Waits after the start. Proposers that start together ask in the order of their ids.
+    /// Creates the follower of a proposer that has just found its epoch. Proposers that start
+    /// together begin their pre-votes in the order of their ids.
     pub(super) fn after_formation(shared: &Shared, now: Instant) -> Self {
         let earlier = shared.cluster.connected_proposers_with_lower_id(shared.config.me);
         let earlier = earlier.filter(|_| !planted(Bug::StartTogether));
@@ -42,8 +44,8 @@ impl Following {
         Self { start_pre_vote_at: now + wait }
     }
 
-    /// Waits after the link to the leader has broken. The proposer with the lowest id asks at once,
-    /// and each further proposer one heartbeat interval later.
+    /// Creates a follower whose link to the leader has broken. The proposer with the lowest id
+    /// starts a pre-vote at once, and each further proposer one heartbeat interval later.
     pub(super) fn after_leader_loss(shared: &Shared, now: Instant) -> Self {
         let earlier =
             shared.cluster.connected_proposers_with_lower_id(shared.config.me).filter(|&node| {
@@ -53,8 +55,9 @@ impl Following {
         Self { start_pre_vote_at: now + wait }
     }
 
-    /// Waits at least a full timeout, because another proposer is expected to run phase 1 now. That
-    /// is the successor after a handover, or the leader that has begun a new epoch.
+    /// Creates a follower that waits at least a full timeout, because another proposer is expected
+    /// to run phase 1 now. That proposer is the successor after a handover, or the leader that has
+    /// begun a new epoch.
     pub(super) fn awaiting_election(shared: &mut Shared, now: Instant) -> Self {
         let timeout = shared.config.settings.timeout;
         Self { start_pre_vote_at: now + timeout + shared.random.jitter(timeout / 2) }
@@ -77,7 +80,8 @@ impl Following {
         if now < self.start_pre_vote_at {
             return None;
         }
-        // If this process was stalled, the leader's heartbeats may be waiting in its sockets.
+        // Postpone the pre-vote if this process was stalled, because the leader's heartbeats may be
+        // waiting unread in its sockets.
         let has_stalled = shared.leadership.followed_leader().is_some()
             && shared.stalls.should_postpone_election(now, self.start_pre_vote_at);
         if has_stalled || !shared.may_lead() {

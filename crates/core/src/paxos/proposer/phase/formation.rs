@@ -28,8 +28,8 @@ use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Membership, Role};
 
-/// Within one round of queries, an acceptor that keeps replying without an epoch is sent `Form` at
-/// most this many times.
+/// Limits how often one acceptor is sent `Form` between two periodic queries. An acceptor that
+/// refuses to join would otherwise be asked again after each of its replies.
 const FORM_REQUESTS_PER_ROUND_MAX: u32 = 4;
 
 /// A proposer that does not know the epoch yet.
@@ -39,6 +39,7 @@ const FORM_REQUESTS_PER_ROUND_MAX: u32 = 4;
 /// ignores the messages that belong to an epoch.
 #[derive(Debug)]
 pub(crate) struct Formation {
+    /// Collects the acceptors' replies, until they prove an existing epoch.
     discovery: EpochDiscovery,
     /// The learners that have reported that they know no epoch.
     learners_without_epoch: BTreeSet<LearnerId>,
@@ -47,8 +48,9 @@ pub(crate) struct Formation {
     restored_learners: BTreeMap<LearnerId, Epoch>,
     /// The learners that were told to join an existing cluster.
     joining_learners: BTreeSet<LearnerId>,
-    /// How often each acceptor has replied in this round.
+    /// How often each acceptor has replied since the last periodic query.
     reply_counts: BTreeMap<AcceptorId, u32>,
+    /// When to query the acceptors and learners again.
     next_round_at: Instant,
     query_rounds_begun: u64,
     /// The last reported event, so that the same event is not reported again.
@@ -87,7 +89,8 @@ impl Formation {
         }
     }
 
-    /// Returns why commands are refused. Forming a cluster takes all of its acceptors.
+    /// Returns why commands are refused while no epoch is known. Forming a cluster needs all of its
+    /// acceptors, not only a quorum.
     pub(super) fn reject_reason(&self, shared: &Shared, now: Instant) -> RejectReason {
         let acceptors = self.presumed_acceptors(&shared.config);
         shared.leaderless_reject_reason(now, &acceptors, acceptors.len())
@@ -169,7 +172,8 @@ impl Formation {
         self.adopt_or_form_epoch(shared, out)
     }
 
-    /// Replaces everything that `learner` has reported before.
+    /// Records the epoch that `learner` has reported, in place of its earlier reports. An epoch
+    /// without members describes a backup from which the learner was restored.
     fn record_learner_epoch(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
         self.restored_learners.remove(&learner);
         self.joining_learners.remove(&learner);
@@ -200,8 +204,9 @@ impl Formation {
             && (learners_to_ask(shared).is_subset(&self.learners_without_epoch)
                 || planted(Bug::FormWithoutLearners));
         if identities.len() < config.acceptors.len() || !is_new_cluster {
-            // The first epoch names the directory of every acceptor, and any node that has not
-            // replied may know that the cluster exists already.
+            // Wait until every acceptor and learner has replied. The first epoch needs the
+            // directory id of each acceptor, and any silent node may know that the cluster exists
+            // already.
             return None;
         }
         let outcome = self
@@ -224,7 +229,8 @@ impl Formation {
         identities: &[&Identity],
     ) -> Result<Epoch, Event> {
         let backup = self.restored_backup().map_err(|learner| Event::RestoredUnlike { learner })?;
-        // An acceptor never joins a second first epoch, so finish a formation that has begun.
+        // If an acceptor has already joined a first epoch of this cluster, use that epoch. The
+        // acceptor would never join a different one.
         let begun = identities
             .iter()
             .filter_map(|identity| identity.epoch.clone())
@@ -233,7 +239,8 @@ impl Formation {
             cluster: config.cluster.clone(),
             acceptors: identities.iter().map(|it| (it.acceptor, it.storage)).collect(),
             learners: config.learners.clone(),
-            // The same commands must have the same outcomes as in the backup.
+            // A restored cluster keeps the limits of its backup, so that the same commands have the
+            // same outcomes as before.
             limits: backup.map_or(config.limits, |epoch| epoch.limits),
             succession: backup.and_then(|epoch| epoch.succession),
             machines: None,
@@ -260,8 +267,8 @@ impl Formation {
             match &identity.epoch {
                 Some(theirs) if *theirs == epoch => joined += 1,
                 None if epoch.names(acceptor, identity.storage) => {
-                    // An acceptor that has lost its votes refuses to join. Its reply leads here
-                    // again, so without a limit the exchange would never pause.
+                    // Limit the `Form` requests. An acceptor that has lost its votes refuses to
+                    // join, and each of its replies would trigger the next request without a pause.
                     let refuses =
                         self.reply_counts.get(&acceptor) > Some(&FORM_REQUESTS_PER_ROUND_MAX);
                     if !refuses || planted(Bug::FormAtEachAnswer) {
@@ -289,8 +296,8 @@ impl Formation {
         }
     }
 
-    /// Reports the acceptors that have not replied or, if all have, the `learners` that keep a new
-    /// cluster from being formed.
+    /// Reports which nodes the formation is waiting for: the acceptors that have not replied. Once
+    /// all have replied, reports the `learners` that have not confirmed that they know no epoch.
     fn report_missing_nodes(
         &mut self,
         config: &ProposerConfig,

@@ -1,8 +1,9 @@
 //! The write path: the leader proposes one batch in each slot, and counts the votes.
 //!
 //! This is phase 2 of Paxos Made Simple §2.2, with two savings. Accept requests go at once to just
-//! one quorum, and later to the `spares`. And the acceptors send their votes only to the leader and
-//! to one learner, so the leader must send the other learners what is chosen.
+//! one quorum, and later to the remaining acceptors, the `spares`. And the acceptors send their
+//! votes only to the leader and to one learner, so the leader must send the other learners what is
+//! chosen.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Batch, FormatVersion, Instant, LearnerId, Slot};
 
 impl Leading {
-    /// Proposes batches until the window is full: first the reserved slots, and then commands from
-    /// the queue.
+    /// Proposes batches until the limit on slots in flight is reached. Slots that already have a
+    /// reserved value come first, and then commands from the queue.
     pub(super) fn propose_batches(
         &mut self,
         shared: &mut Shared,
@@ -43,7 +44,8 @@ impl Leading {
         now: Instant,
     ) -> Option<(Slot, PackedBatch)> {
         if self.is_epoch_ending() {
-            // The commands wait for the next epoch, or until the change is postponed.
+            // A change of the members has paused the writes. The commands wait for the next epoch,
+            // or until that change is postponed.
             return None;
         }
         let settings = &shared.config.settings;
@@ -69,9 +71,9 @@ impl Leading {
         Some((self.pipeline.allocate_slot(), taken))
     }
 
-    /// Returns whether new batches carry the leader's time. Until a learner has reported the format
-    /// version in force, it is enough that all nodes can read the time. Older binaries would only
-    /// ignore it.
+    /// Returns whether new batches carry the leader's time, which depends on the cluster's format
+    /// version. Until a learner has reported that version, it is enough that all nodes can read
+    /// timestamps. Older binaries would only ignore them.
     fn should_timestamp_batches(&self, shared: &Shared) -> bool {
         let readable =
             || shared.cluster.highest_common_format(&shared.config, FormatVersion::FIRST);
@@ -152,8 +154,8 @@ impl Leading {
         if !delay.is_zero()
             && self.spares.track_primary_quorum_lateness(&votes, sent_at, now, delay)
         {
-            // A spare acceptor has been faster for a while. So this slot's voters become the
-            // primary quorum, which gets requests at once.
+            // An acceptor that normally gets delayed requests (a spare) has been faster for a
+            // while. So this slot's voters become the primary quorum, which gets requests at once.
             self.spares.send_deferred_accepts(quorum, out);
             self.spares.choose_primary_quorum(quorum, |acceptor| votes.contains(acceptor));
         }
@@ -183,7 +185,7 @@ impl Leading {
             return None;
         }
         if self.is_resigning() {
-            // The learner will repeat its request to the successor.
+            // This leader is resigning. The learner will repeat its request to the next leader.
             return None;
         }
         let timeout = shared.config.settings.timeout;
@@ -197,8 +199,9 @@ impl Leading {
         if shared.stuck_learners.may_be_slow(now, learner, timeout)
             && shared.cluster.acceptors().iter().all(is_responsive)
         {
-            // While all acceptors can vote, a quorum still has the slot, and the learner can fetch
-            // it. On a busy machine that takes a while, and phase 1 would only add to the load.
+            // The learner may just be slow. While all acceptors can vote, a quorum still has the
+            // slot, and the learner can fetch it. On a busy machine that takes a while, and phase 1
+            // would only add to the load.
             return None;
         }
         shared.log.mark_unresolved_from(from_slot);
@@ -220,9 +223,10 @@ impl Leading {
         }
     }
 
-    /// Sends the deferred requests to the spare acceptors if they are due. Sends them early if the
-    /// leader is winding down, or if an acceptor of the primary quorum, which gets requests at
-    /// once, cannot vote. A spare then takes that acceptor's place.
+    /// Sends the delayed accept requests to the acceptors outside the primary quorum (the spares),
+    /// if they are due. Sends them early if the leader is resigning or the epoch is ending. Also
+    /// sends them early if an acceptor of the primary quorum cannot vote; a spare then takes its
+    /// place.
     pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
         let quorum = shared.cluster.quorum();
         let can_vote = |acceptor: AcceptorId| {
@@ -237,7 +241,8 @@ impl Leading {
         self.spares.choose_primary_quorum(quorum, can_vote);
     }
 
-    /// Returns when the deferred requests must be sent to the spares, or `None` if there are none.
+    /// Returns when the delayed accept requests must be sent to the acceptors outside the primary
+    /// quorum, or `None` if there are no such requests.
     pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
         let unchosen = spare_delay(shared);
         let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_SLOT_DELAY_FACTOR);
@@ -248,8 +253,8 @@ impl Leading {
     }
 }
 
-/// Returns how much later the spares get the request for a slot that is not chosen. This is never
-/// more than one heartbeat interval.
+/// Returns how long the acceptors outside the primary quorum wait for the accept request of a slot
+/// that is not chosen yet. This is never more than one heartbeat interval.
 fn spare_delay(shared: &Shared) -> Duration {
     let settings = &shared.config.settings;
     shared.distance.spare_delay(settings).min(settings.heartbeat)

@@ -3,7 +3,7 @@
 //! Once a command is proposed, its outcome is uncertain until it is delivered, and every node must
 //! be able to store and read it. A refusal is certain and immediate. So the leader refuses up front
 //! what it could not finish: because it is about to resign, because disks are full, or because the
-//! format version in force is too old.
+//! cluster's format version is too old.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::types::{FormatVersion, Instant};
 pub(crate) const WAIT_FOR_LINKS_AFTER_ELECTION: Duration = Duration::from_secs(2);
 
 impl Leading {
-    /// Returns how the leader treats the commands of gateways now.
+    /// Returns whether the leader refuses or queues new commands from gateways now, and under which
+    /// conditions.
     pub(crate) fn admission(&self, shared: &Shared, now: Instant) -> Admission<'_> {
         if let Some(reason) = self.reason_to_refuse_all(shared, now) {
             return Admission::Refuse(reason);
@@ -32,7 +33,7 @@ impl Leading {
         }
     }
 
-    /// Queues a learner's commands, which say that time has passed or that history has expired. No
+    /// Queues a learner's own commands: clock readings for leases, and compactions of history. No
     /// caller waits for their outcome, so a command that cannot be queued is dropped. The learner
     /// sends another one later.
     pub(crate) fn on_learner_commands(
@@ -47,7 +48,8 @@ impl Leading {
             return;
         }
         if self.reason_to_refuse_all(shared, now).is_some() || self.is_resigning_or_epoch_ending() {
-            // Time must not pass for the leases while their renewals cannot be proposed.
+            // Drop the clock readings too. Leases must not age while their renewals cannot be
+            // proposed.
             return;
         }
         self.learner_commands.retain(|_, id| {
@@ -71,8 +73,9 @@ impl Leading {
         }
     }
 
-    /// Returns whether commands that need `version` can be proposed. Callers get a refusal as an
-    /// error, so the leader refuses only if it knows the version in force and cannot raise it.
+    /// Returns whether commands that need the format `version` can be proposed. A refusal reaches
+    /// the caller as an error. So the leader refuses only if it knows the cluster's current
+    /// version, and cannot raise it far enough.
     pub(super) fn format_support(
         &self,
         shared: &Shared,
@@ -82,13 +85,15 @@ impl Leading {
         shared.format_support(version, || {
             let expects_links = now.since(self.elected_at) < WAIT_FOR_LINKS_AFTER_ELECTION;
             let assumed = if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST };
-            // A learner that is behind reports an earlier version than the one in force.
+            // The version may still be reached if the learners' reports lag behind, if a raise is
+            // already proposed, or if all nodes can read it.
             !self.pipeline.are_earlier_slots_delivered()
                 || self.control_commands.proposed_format() >= version
                 || shared.cluster.highest_common_format(&shared.config, assumed) >= Some(version)
         })
     }
 
+    /// Returns why the leader must refuse every command now, even one that adds no data.
     fn reason_to_refuse_all(&self, shared: &Shared, now: Instant) -> Option<RejectReason> {
         if self.is_resigning() {
             return Some(RejectReason::NotLeader { leader: None });
@@ -96,8 +101,9 @@ impl Leading {
         self.space_shortage(shared, now, Space::JournalFull)
     }
 
-    /// Returns the reason to refuse commands, if too many members have reached `level`. At
-    /// `Space::Short` the reason applies to commands that add data, and above it to all commands.
+    /// Returns the reason to refuse commands, if the disks of too many members are at least as full
+    /// as `level`. At `Space::Short`, the reason applies to commands that add data. At higher
+    /// levels it applies to all commands.
     fn space_shortage(&self, shared: &Shared, now: Instant, level: Space) -> Option<RejectReason> {
         let lagging = self.heartbeats.learners_blocking_journals(shared.cluster.quorum());
         if shared.disk_space.does_shortage_block_majority(now, level, &shared.cluster) {
@@ -106,8 +112,9 @@ impl Leading {
             }
             return Some(RejectReason::JournalFull { lagging: lagging.unwrap_or_default() });
         }
-        // A full journal still takes commands that add no data, and its acceptor reports when even
-        // those no longer fit. Older acceptors do not report that, so then all commands must stop.
+        // An acceptor with a full journal still accepts commands that add no data, and reports when
+        // even those no longer fit. Before format version 8 it does not report that, so a full
+        // journal must stop all commands.
         let reports_overflow = shared.log.format() >= Some(FormatVersion::REPAIRS);
         let lagging = lagging.filter(|_| level == Space::Short || !reports_overflow)?;
         Some(RejectReason::JournalFull { lagging })

@@ -1,11 +1,12 @@
-//! Carries out the calls that change the table of machines, and promotes new machines.
+//! Carries out the administrator's requests (member calls) that change the table of machines, and
+//! promotes new machines to voting members.
 //!
 //! A caller acts on the response at once, for example by wiping a removed machine. So the response
 //! must not come from a replaced leader with an old table, nor from an epoch that still needs the
 //! removed machine. A call therefore runs in a loop: a quorum confirms the leader, the call is
-//! applied to the table, and a seal makes the result the next epoch. The loop ends when there is
-//! nothing left to change. So every response, a refusal too, comes from an epoch that a quorum of
-//! its own acceptors has joined.
+//! applied to the table, and the leader begins the next epoch with the result. The loop ends when
+//! there is nothing left to change. So every response, a refusal too, comes from an epoch that a
+//! quorum of its own acceptors has joined.
 
 use std::collections::BTreeSet;
 use std::task::Poll;
@@ -18,27 +19,29 @@ use crate::types::machines::{Machine, SealedTable, Table};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 
-/// A call that changes the table of machines, while it is in progress. The caller keeps this value,
-/// and passes it to `Proposer::poll_call` until the call has a result.
+/// The state of a running request to change the table of machines. The caller keeps this value, and
+/// passes it to `Proposer::poll_call` until the request has a result.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 #[doc(alias = "pending change")]
 pub struct Calling {
     call: MemberCall,
     deadline: Instant,
-    /// Whether a leader may already have proposed this call's change. A retry at the next leader
-    /// must pass this on.
+    /// Whether a leader may already have proposed the requested change. If the request is retried
+    /// at the next leader, this flag must be passed on.
     pub has_begun: bool,
-    /// The [first table](crate::paxos::machines::first_table), for an epoch that has no table.
+    /// The [table of machines to start from](crate::paxos::machines::first_table), if the current
+    /// epoch has none yet.
     pub first: Option<Table>,
-    /// A fingerprint of the nodes' shared key, if this call leaves that key in the hands of a party
-    /// outside the cluster.
+    /// A fingerprint of the nodes' shared secret key. It is set if, after this request, a party
+    /// outside the cluster knows that key.
     pub exposed_key: Option<u32>,
-    /// How far the call has come, and under which ballot. A new ballot starts the call over.
+    /// How far the request has come, and under which ballot. With a new ballot, the request starts
+    /// over.
     progress: Option<(Ballot, CallStage)>,
 }
 
-/// What a call is waiting for.
+/// What a request to change the table of machines is waiting for.
 #[derive(Debug, Clone)]
 enum CallStage {
     /// A quorum must confirm the leader, by voting in this slot or in a later one.
@@ -62,13 +65,14 @@ impl Calling {
         outcome: Result<Option<Epoch>, CallRefusal>,
     ) -> Poll<Result<Epoch, CallRefusal>> {
         match outcome {
-            // Files may only seem to differ, because gossip has not delivered their reports yet.
+            // Keep waiting until the deadline. The machines' configuration files may only seem to
+            // differ, because gossip has not delivered their digests yet.
             Ok(None) | Err(CallRefusal::FilesDiffer) if now < self.deadline => Poll::Pending,
             ended => Poll::Ready(ended.and_then(|epoch| epoch.ok_or(CallRefusal::Timeout))),
         }
     }
 
-    /// Returns whether `epoch` has the table of machines that this call has begun to put in force.
+    /// Returns whether `epoch` has the table of machines that this request has proposed.
     pub(crate) fn is_table_applied_in(&self, epoch: &Epoch) -> bool {
         let Some((_, CallStage::SealingTable(table))) = &self.progress else { return false };
         epoch.machines.as_ref() == Some(table)
@@ -76,7 +80,8 @@ impl Calling {
 }
 
 impl Leading {
-    /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
+    /// Takes the next step of a request to change the table of machines. Returns `Ok(None)` while
+    /// the request is still under way.
     pub(crate) fn advance_member_call(
         &mut self,
         shared: &mut Shared,
@@ -92,7 +97,8 @@ impl Leading {
             self.member_change.as_ref().and_then(|change| change.next_machine_table());
         match progress.map(|(_, stage)| stage) {
             Some(CallStage::SealingTable(table)) if pending_table == Some(table) => {}
-            // The change was dropped. For a promotion, that means that the machine is too slow.
+            // The leader has abandoned the change. For a promotion, that means that the new machine
+            // did not catch up in time.
             Some(CallStage::SealingTable(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
                 return Err(CallRefusal::Behind);
             }
@@ -110,7 +116,8 @@ impl Leading {
         Ok(None)
     }
 
-    /// Returns the current epoch if it satisfies the call. Otherwise tries to begin the change.
+    /// Returns the current epoch if it already has the requested change. Otherwise tries to begin
+    /// that change.
     fn finish_call_or_begin_change(
         &mut self,
         shared: &mut Shared,
@@ -124,8 +131,8 @@ impl Leading {
             FormatSupport::Unavailable if epoch.machines.is_none() => {
                 return Err(CallRefusal::Format);
             }
-            // The epoch has a table, which proves that the version is in force. The learners'
-            // reports only lag behind, so wait for them.
+            // The epoch has a table of machines, which proves that the format version is high
+            // enough. The learners' reports only lag behind, so wait for them.
             FormatSupport::Expected | FormatSupport::Unavailable => return Ok(None),
         }
         let Some(next) = draft_for_call(shared, calling)? else { return Ok(Some(epoch.clone())) };
@@ -139,7 +146,8 @@ impl Leading {
         let acceptors = &next.members.acceptors;
         let connected = acceptors.iter().filter(|id| cluster.is_connected(id.node())).count();
         if 2 * connected <= acceptors.len() {
-            // The next epoch could not choose anything.
+            // No majority of the next epoch's acceptors is connected, so that epoch could not
+            // choose any value.
             return Err(CallRefusal::NoQuorum);
         }
         if next.table.of_node(shared.config.me.node()).is_none() {
@@ -148,7 +156,7 @@ impl Leading {
             if let Some(successor) =
                 remaining.find(|&other| cluster.can_take_over_leadership(other))
             {
-                // If the leader is busy, the next poll tries again.
+                // Ignore a refusal of the handover. The next `poll_call` tries again.
                 self.hand_over(shared, now, successor).ok();
                 return Ok(None);
             }
@@ -160,8 +168,8 @@ impl Leading {
         Ok(None)
     }
 
-    /// Begins to give a vote to a machine that is marked for automatic promotion, unless a change
-    /// is under way.
+    /// Begins to make a new machine a voting member, if it is marked for automatic promotion and no
+    /// other change is under way.
     pub(super) fn begin_automatic_promotion(&mut self, shared: &mut Shared, now: Instant) {
         let epoch = shared.cluster.epoch();
         let Some(table) = epoch.machines.as_ref().filter(|_| self.member_change.is_none()) else {
@@ -177,8 +185,9 @@ impl Leading {
         }
     }
 
-    /// Begins the change to `next`, and returns its table. Returns `None` if no change can begin
-    /// now. `deadline` is that of the call that waits for the change, if there is one.
+    /// Begins the change to the members and the table of machines in `next`, and returns that
+    /// table. Returns `None` if no change can begin now. If a request is waiting for the change,
+    /// `deadline` is when it times out.
     fn begin_table_change(
         &mut self,
         shared: &mut Shared,
@@ -199,7 +208,8 @@ impl Leading {
     }
 }
 
-/// Applies a call to the current members and table. Returns `None` if that changes nothing.
+/// Applies the requested change to a copy of the current members and table of machines. Returns
+/// `None` if that changes nothing.
 fn draft_for_call(
     shared: &Shared,
     calling: &Calling,
@@ -214,13 +224,14 @@ fn draft_for_call(
     if next == current {
         return Ok(None);
     }
-    // If the table already stores an old address of some machine, format version 10 is in force,
-    // whatever the learners report.
+    // Storing the old address of a machine needs format version 10. If the table already stores
+    // one, the cluster has that version, whatever the learners report.
     if current.table.entries.iter().all(|entry| entry.former.is_none()) {
         next.limit_to_format(shared.log.format());
     }
-    // An edit of the configuration file may still be waiting for its new machines. The cluster's
-    // first table completes that edit, by marking those machines for automatic promotion.
+    // An earlier edit of the configuration file may have added machines that do not vote yet. Mark
+    // them for automatic promotion, so that the cluster's first table of machines completes that
+    // edit.
     if let Some(record) = shared.known_file().and_then(|file| file.record) {
         for entry in next.table.entries.iter_mut().filter(|entry| !entry.id.is_from_call()) {
             let acceptor = entry.machine.acceptor();
@@ -232,8 +243,8 @@ fn draft_for_call(
     Ok(Some(next))
 }
 
-/// Returns whether the acceptor and the learner of `machine` are connected, and can read both the
-/// format version in force and a table of machines.
+/// Returns whether the acceptor and the learner of `machine` are connected, and their binaries
+/// support both the cluster's format version and a table of machines.
 fn is_connected_and_compatible(shared: &Shared, machine: &Machine) -> bool {
     let needed = shared.log.format().max(Some(FormatVersion::MACHINES));
     let nodes = [machine.acceptor().node(), machine.learner().node()];

@@ -1,9 +1,10 @@
-//! Schedules one change of the members, from its first round of requests to its seal.
+//! Schedules one change of the members, from its first requests to the seal: the command that ends
+//! the epoch.
 //!
-//! The seal may only be proposed when the next learners have every slot before it on disk. Under a
-//! steady load they never do, so the leader must stop opening slots for a moment, which is called a
-//! *drain*. Callers wait during a drain. So a drain is short, begins only when the next members
-//! have just replied quickly, and is retried later if it was too short.
+//! The seal may only be proposed when the learners of the next epoch have every slot before it on
+//! disk. Under a steady load they never do, so the leader must pause new writes for a moment, which
+//! is called a *drain*. Callers wait during a drain. So a drain is short, begins only when the next
+//! members have just replied quickly, and is retried later if it was too short.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,19 +19,21 @@ use crate::types::{
     Quorum, Slot, StorageId, Succession,
 };
 
-/// The duration of the first drain, which is a pause in which the leader opens no slot. If the
-/// change is not ready by then, the leader resumes writing, and later tries again with twice the
-/// duration, because disks and links may be slow.
+/// How long the leader first pauses new writes (a drain), so that the learners can store all slots
+/// before the members change. If the change is not ready by then, the leader resumes writing. It
+/// later tries again with twice the duration, because disks and links may be slow.
 const FIRST_DRAIN_DURATION: Duration = Duration::from_millis(100);
 
 /// How long new acceptors may take to reply before the change is given up. A change also blocks
 /// other changes for at most this long.
 const NEW_ACCEPTOR_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a call that promotes a machine waits for the first reply from that machine's learner.
+/// How long a request to promote a machine to a voting member waits for the first reply from that
+/// machine's learner.
 const PROMOTED_LEARNER_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long one attempt at an automatic promotion lasts.
+/// How long the leader tries to promote a new machine automatically to a voting member, before it
+/// drops that attempt.
 const AUTOMATIC_PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A change of the members that is in preparation. It ends with the proposal of a *seal*, the
@@ -50,43 +53,48 @@ pub(crate) struct MemberChange {
     file_to_record: Option<Listing>,
     /// The next table of machines, if it changes.
     next_machine_table: Option<SealedTable>,
-    /// For a promotion: the learner of the machine that gets a vote, and whether that learner has
-    /// replied in any round.
+    /// If the change makes a machine a voting member: the learner of that machine, and whether it
+    /// has replied yet.
     promoted_learner: Option<(LearnerId, bool)>,
-    /// The deadline of the call that waits for this change, if there is such a call.
+    /// When the administrator's request that waits for this change times out. `None` if no request
+    /// is waiting.
     call_deadline: Option<Instant>,
     began_at: Instant,
     /// The nonce of the current round of requests, or 0 before the first round. Replies to earlier
     /// rounds are ignored.
     nonce: u64,
-    /// When the current round began.
+    /// When the current round of requests to the next members began.
     round_began_at: Instant,
     /// When the next step is due at the latest, whether or not replies arrive.
     next_step_at: Instant,
     /// The acceptors of the next epoch that have replied in this round, with their storage
     /// identities.
     replied_acceptors: BTreeMap<AcceptorId, StorageId>,
-    /// The learners of the next epoch that have stored every slot that this round asked for.
+    /// The learners of the next epoch that have confirmed, in the current round of requests, that
+    /// they have stored the requested slots.
     caught_up_learners: BTreeSet<LearnerId>,
     /// When the current drain (a pause in writing) ends. While this is set, no further slot opens.
     writes_paused_until: Option<Instant>,
-    /// The earliest time for the next drain.
+    /// The earliest time at which the leader may pause writes again (the next drain).
     next_drain_at: Instant,
-    /// Lengthens the pause between drains with each drain that has failed.
+    /// Lengthens the time between two pauses in writing (drains), each time that a drain was too
+    /// short.
     drain_pause_backoff: Backoff<6>,
-    /// Determines how long the next drain may take.
+    /// Determines how long the next pause in writing (drain) may last. It grows if disks or links
+    /// are slow.
     drain_duration_backoff: Backoff<5>,
-    /// Lengthens the rounds while they end without enough replies. Each new round discards the
-    /// replies so far, so slow members need longer rounds.
+    /// Gives the next members more time to reply, each time that a round of requests ends without
+    /// enough replies. Each new round discards the replies so far, so slow members need longer
+    /// rounds.
     round_duration_backoff: Backoff<3>,
 }
 
-/// The leader's next action for a change.
+/// The leader's next action for a change of the members.
 #[derive(Debug)]
 pub(super) enum ChangeStep {
     /// Nothing is due.
     Wait,
-    /// Begin another round of requests.
+    /// Send another round of requests to the acceptors and learners of the next epoch.
     Ask,
     /// Propose the seal that ends the epoch. The next epoch has these acceptors and storage
     /// identities.
@@ -140,8 +148,8 @@ impl MemberChange {
         self.file_to_record = file;
     }
 
-    /// Makes this a change of the table of machines, which replaces any record of the configuration
-    /// file. `promoted` is the learner of a machine that gets a vote.
+    /// Makes this change install a new table of machines. The change then records no configuration
+    /// file. If a machine becomes a voting member, `promoted` is its learner.
     pub(super) fn set_machine_table(
         &mut self,
         table: SealedTable,
@@ -167,8 +175,8 @@ impl MemberChange {
         now.since(self.began_at) <= NEW_ACCEPTOR_REPLY_TIMEOUT && !self.is_replaceable()
     }
 
-    /// Returns whether the change should be dropped, because its call has timed out or its
-    /// promotion takes too long.
+    /// Returns whether the change should be dropped, because the request for it has timed out, or
+    /// because the machine to be promoted takes too long.
     pub(super) fn has_expired(&self, now: Instant) -> bool {
         let age = now.since(self.began_at);
         match self.call_deadline {
@@ -210,8 +218,9 @@ impl MemberChange {
             self.file_to_record.map(|_| FormatVersion::RECORDS)
         };
         let is_too_old = format.is_some() && format < needed;
-        // An acceptor that has missed its readmission is about to switch to the directory that the
-        // current epoch names. The next epoch must not name its old one.
+        // Ignore an acceptor that is still in an older epoch, and reports another directory than
+        // the current epoch names. It has missed its readmission, and is about to switch to the
+        // named directory. The next epoch must not name its old one.
         let named = current.epoch().acceptors.get(&identity.acceptor);
         let is_replaced = named.is_some_and(|storage| *storage != identity.storage)
             && identity.epoch.as_ref().is_some_and(|theirs| theirs.number() < current.id().number);
@@ -240,14 +249,15 @@ impl MemberChange {
     pub(super) fn next_step(&mut self, now: Instant, epoch: &Epoch, is_idle: bool) -> ChangeStep {
         let next = self.next_acceptors(epoch).filter(|_| self.are_learners_caught_up());
         match (self.writes_paused_until, next) {
-            // During a drain, the learners are asked to store every slot. So they now have all
-            // slots of this epoch, and the seal can end it.
+            // Writes are paused, and the learners were asked to store every slot. So they now have
+            // all slots of this epoch, and the leader can propose to end it.
             (Some(_), Some(acceptors)) if is_idle => ChangeStep::Seal(acceptors),
             (Some(until), _) if now < until => ChangeStep::Wait,
             (Some(_), _) => self.resume_writes_and_back_off(now),
             (None, Some(_)) => self.try_to_pause_writes(now),
             (None, None) if now < self.next_step_at => ChangeStep::Wait,
-            // Learners may take any time to catch up, but an acceptor only has to reply.
+            // Give up only if acceptors are silent. Learners may take any time to catch up, but an
+            // acceptor only has to reply.
             (None, None)
                 if now.since(self.began_at) > NEW_ACCEPTOR_REPLY_TIMEOUT
                     && self.next_acceptors(epoch).is_none() =>
@@ -274,15 +284,15 @@ impl MemberChange {
         if now.since(self.round_began_at) <= drain {
             self.writes_paused_until = Some(now + drain);
         } else if self.round_began_at >= self.next_drain_at {
-            // This round's duration includes no pause between drains, so the disks or links really
-            // are slow.
+            // The replies took longer than a pause in writing may last, and none of that time was
+            // spent waiting for `next_drain_at`. So the disks or links really are slow.
             self.lengthen_drain();
         }
         ChangeStep::Ask
     }
 
-    /// Ends a drain that was too short. Writes then resume for at least as long as the next drain
-    /// may last.
+    /// Resumes writing after a pause (a drain) that was too short for the change. Writes then
+    /// continue for at least as long as the next pause may last.
     fn resume_writes_and_back_off(&mut self, now: Instant) -> ChangeStep {
         self.writes_paused_until = None;
         self.drain_pause_backoff.grow();
@@ -295,8 +305,8 @@ impl MemberChange {
         ChangeStep::Ask
     }
 
-    /// Returns the epoch that follows `current`. The leader with `ballot` proposes the command that
-    /// ends `current` in the slot `seal`.
+    /// Returns the epoch that follows `current`. `seal` is the slot of the command that ends
+    /// `current`, and `ballot` is the ballot of the leader that proposes it.
     pub(super) fn into_next_epoch(
         self,
         current: &Membership,
@@ -326,6 +336,7 @@ impl MemberChange {
         }
     }
 
+    /// Allows the next pause in writing to last longer.
     fn lengthen_drain(&mut self) {
         if !planted(Bug::KeepShortDrain) {
             self.drain_duration_backoff.grow();
@@ -337,9 +348,9 @@ impl MemberChange {
         self.writes_paused_until.unwrap_or(self.next_step_at)
     }
 
-    /// Returns the acceptors of the next epoch with their directories, once enough of them have
-    /// replied: every new or renewed acceptor, and a phase-2 quorum. The others keep the
-    /// directories that `epoch` names.
+    /// Returns the acceptors of the next epoch with the ids of their data directories. Returns
+    /// `None` until a phase-2 quorum has replied, and also every acceptor that is new or has a new
+    /// directory. Acceptors that have not replied keep the directories that `epoch` names.
     fn next_acceptors(&self, epoch: &Epoch) -> Option<BTreeMap<AcceptorId, StorageId>> {
         let unchanged =
             |id| epoch.acceptors.get(id).filter(|_| !self.renewed_acceptors.contains(id));
@@ -351,8 +362,8 @@ impl MemberChange {
         quorum.is_phase2(&replied).then_some(next)
     }
 
-    /// Returns whether a majority of the next learners has everything on disk that this round asked
-    /// for. The learner of a promoted machine must be among them.
+    /// Returns whether a majority of the next epoch's learners has confirmed that the requested
+    /// slots are on disk. If a machine is being promoted, its learner must be among them.
     fn are_learners_caught_up(&self) -> bool {
         self.caught_up_learners.len() > self.next_members.learners.len() / 2
             && self

@@ -17,20 +17,23 @@ use crate::types::{
     Sequence, SessionId, Slot,
 };
 
-// The numbers from which the session ids of control commands are derived. `RaiseFormat` uses its
-// format version, so these two numbers differ from every version.
+// The numbers from which the session ids of the leader's own commands are derived. `RaiseFormat`
+// uses its format version as that number, so these two must differ from every version.
 const QUOTA_COMMAND_SESSION: u128 = 0x7369_7a65 << 96;
 const FILE_RECORD_COMMAND_SESSION: u128 = 0x6669_6c65 << 96;
 
-/// The control commands that this leader has proposed since its election.
+/// What this leader has proposed by itself since its election: format versions, its term, quotas,
+/// and records of the configuration file.
 #[derive(Debug)]
 pub(super) struct ControlCommands {
     /// The highest format version that was proposed.
     highest_proposed_format: FormatVersion,
+    /// Whether this leader has proposed the command that begins its term (etcd's `raft_term`).
     has_begun_term: bool,
-    /// The slot of the last proposed quota. A report of an earlier slot cannot show its effect.
+    /// The slot in which this leader last proposed a quota. A learner's report of an earlier slot
+    /// still shows the old quota.
     last_quota_proposal_slot: Slot,
-    /// No slot after this one holds a record of the configuration file.
+    /// An upper bound for the last slot that records the configuration file in the log.
     last_file_record_slot: Slot,
     /// Whether the cluster's first record of the configuration file was proposed.
     has_proposed_first_file_record: bool,
@@ -54,9 +57,10 @@ impl ControlCommands {
 }
 
 impl Leading {
-    /// Proposes the highest format version that all nodes on voting machines, and all learners of
-    /// the epoch, can read. Nodes send each other nothing that the receiver cannot read, so an
-    /// older binary that comes back later waits instead of misreading anything.
+    /// Proposes to raise the cluster's format version, to the highest one that all nodes on voting
+    /// machines and all learners of the epoch can read. If an older binary comes back later, it
+    /// waits instead of misreading anything, because nodes send each other only what the receiver
+    /// can read.
     pub(super) fn propose_format_raise(&mut self, shared: &Shared) {
         let Some(version) = shared.format_to_raise_to() else { return };
         if self.is_resigning_or_epoch_ending()
@@ -72,16 +76,16 @@ impl Leading {
         );
     }
 
-    /// Proposes the command that begins this leader's term (etcd's `raft_term`), once a format
-    /// version with terms is in force. Returns whether this call has proposed it.
+    /// Proposes the command that begins this leader's term (etcd's `raft_term`), once the cluster's
+    /// format version supports terms. Returns whether this call has proposed it.
     pub(super) fn propose_new_term(&mut self, shared: &Shared, now: Instant) -> bool {
         if self.control_commands.has_begun_term || shared.log.format() < Some(FormatVersion::TERMS)
         {
             return false;
         }
         let epoch = shared.cluster.epoch();
-        // Putting this format version in force begins the first term. So the leader that did so
-        // needs no further command.
+        // Raising the format version to `TERMS` begins the first term by itself. So the leader that
+        // proposed the raise needs no further command.
         let has_first_term = self.control_commands.highest_proposed_format >= FormatVersion::TERMS
             && Term::first_slot_after_restore(epoch).is_none();
         let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
@@ -94,10 +98,11 @@ impl Leading {
         true
     }
 
-    /// Proposes the quota of this proposer's configuration file, if another quota is in force.
-    /// Learners report no quota before format version 7, so all of them can read the request.
+    /// Proposes the key-value quota from this proposer's configuration file, if the cluster has a
+    /// different one. No check of the format version is needed: learners report a quota only from
+    /// version 7 on, in which all of them can read the request.
     pub(super) fn propose_quota_if_changed(&mut self, shared: &Shared) {
-        // Wait for a report that includes the last proposal.
+        // Wait until a learner reports a slot at or after the last proposed quota.
         let Some(from) =
             shared.log.quota_reported_since(self.control_commands.last_quota_proposal_slot)
         else {
@@ -113,9 +118,9 @@ impl Leading {
             self.propose_control_command(shared, QUOTA_COMMAND_SESSION, operation);
     }
 
-    /// Records this proposer's configuration file if the cluster has no record yet. That changes no
-    /// member. The leader waits for no other proposer, so that the record precedes the first write
-    /// to the keys.
+    /// Records this proposer's configuration file in the log, if the cluster has no such record
+    /// yet. That changes no member. The leader does not wait for other proposers to agree, so that
+    /// the record precedes the first write to the keys.
     pub(super) fn propose_first_file_record(&mut self, shared: &Shared) {
         let Some(KnownFile { me, listed, record: None, .. }) = shared.known_file() else { return };
         let is_due = shared.log.format() >= Some(FormatVersion::RECORDS)
@@ -150,8 +155,8 @@ impl Leading {
         true
     }
 
-    /// Returns whether the learners have reported every slot that could hold a record of the
-    /// configuration file, so that the known record is the newest.
+    /// Returns whether the leader knows the newest record of the configuration file in the log.
+    /// That is certain once the learners have reported every slot that could hold such a record.
     pub(super) fn is_file_record_current(&self, shared: &Shared) -> bool {
         shared.log.reported_delivered_through() >= self.control_commands.last_file_record_slot
     }

@@ -18,7 +18,8 @@ use crate::types::{AcceptorId, Ballot, Instant, LearnerId, Quorum, Slot, Tally};
 #[derive(Debug)]
 pub(super) struct Heartbeats {
     due_at: Instant,
-    /// When each acceptor last replied, moved forward by any stalls of the leader since.
+    /// When each acceptor last replied. If the leader's own process stalls, these times are moved
+    /// forward by the stall, so that the acceptors do not seem silent.
     heard_at: BTreeMap<AcceptorId, Instant>,
     /// How full each acceptor's journal was at its last reply to a heartbeat.
     journal_pressure: BTreeMap<AcceptorId, JournalPressure>,
@@ -26,7 +27,8 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     pub(super) fn new(now: Instant, acceptors: &BTreeSet<AcceptorId>) -> Self {
-        // A quorum has just replied in phase 1. The other acceptors get one timeout too.
+        // Count all acceptors as just heard. A quorum has replied in phase 1, and the others get
+        // one timeout before they count as silent.
         let heard_at = acceptors.iter().map(|&acceptor| (acceptor, now)).collect();
         Self { due_at: now, heard_at, journal_pressure: BTreeMap::new() }
     }
@@ -51,8 +53,8 @@ impl Heartbeats {
         self.journal_pressure.insert(acceptor, journal_pressure);
     }
 
-    /// Updates when each acceptor was last heard, with its replies to requests other than
-    /// heartbeats.
+    /// Updates `heard_at` from `voters`, which records the acceptors' replies to requests other
+    /// than heartbeats.
     pub(super) fn merge_reply_times(&mut self, voters: &Voters) {
         for (acceptor, replied_at) in voters.last_reply_times() {
             let heard_at = self.heard_at.entry(acceptor).or_insert(replied_at);
@@ -65,8 +67,8 @@ impl Heartbeats {
         stall_duration(now, self.due_at)
     }
 
-    /// Does not count a `stall` of the leader as silence of the acceptors, which had nothing to
-    /// reply to meanwhile.
+    /// Moves the time of each acceptor's last reply forward by `stall`. The leader's process was
+    /// stalled for that long, so the acceptors had nothing to reply to.
     pub(super) fn discount_stall(&mut self, now: Instant, stall: Duration) {
         for heard_at in self.heard_at.values_mut() {
             *heard_at = now.min(*heard_at + stall);
@@ -85,8 +87,8 @@ impl Heartbeats {
         recent.map(|(&acceptor, _)| acceptor).filter(|&id| !voters.has_lost_directory(id)).collect()
     }
 
-    /// If full journals leave no phase-2 quorum, returns the learners that keep those journals from
-    /// being trimmed.
+    /// Returns the lagging learners that keep the acceptors from trimming their full journals.
+    /// Returns `None` while a phase-2 quorum of acceptors still has space.
     pub(super) fn learners_blocking_journals(
         &self,
         quorum: &Quorum,

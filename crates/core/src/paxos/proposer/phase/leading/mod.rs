@@ -12,8 +12,9 @@
 //! - `control` proposes the leader's own commands, such as a higher format version.
 //! - `reconfiguration` changes the members, and `calls` changes the table of machines.
 //!
-//! They work on four types: the `pipeline` of slots, the `spares` among the acceptors, the
-//! `heartbeats`, and the `change` of the members that is under way.
+//! They work on four types: the `pipeline` of slots, the `spares` (the acceptors that get requests
+//! later than the first quorum), the `heartbeats`, and the `change` of the members that is under
+//! way.
 
 mod accept;
 mod admission;
@@ -75,31 +76,37 @@ pub(super) struct Election {
     pub(super) is_epoch_sealed: bool,
 }
 
-/// A leader: one ballot, within one epoch.
+/// The state of a leader, for one ballot within one epoch.
 ///
 /// Handlers only queue commands and reserve slots. [`Self::flush`] sends the proposals, so it must
-/// follow each round of inputs. [`Self::tick`] sends the heartbeats, and checks that a quorum still
+/// follow each batch of inputs. [`Self::tick`] sends the heartbeats, and checks that a quorum still
 /// replies.
 ///
 /// The leadership ends when a handler returns a [`Transition`], and [`Self::on_step_down`] is then
-/// the last call. A new ballot or epoch gets a new `Leading`. So nothing that this leader has
-/// proposed is taken for granted later, when it may have been lost.
+/// the last call. A new ballot or epoch gets a new `Leading`. So a later leadership never relies on
+/// a proposal of this one, which may have been lost.
 #[derive(Debug)]
 pub(crate) struct Leading {
     ballot: Ballot,
     /// The acceptors that have promised `ballot` in phase 1.
     promised_by: Tally,
     elected_at: Instant,
-    /// Until this time, a higher ballot probably belongs to a rival that is just being elected.
+    /// Until this time, a refusal with a higher ballot probably comes from a rival's election. The
+    /// leader then steps down, instead of repeating phase 1 at once.
     expect_rival_until: Instant,
-    /// Until this time, no request of a learner makes the leader repeat phase 1.
+    /// A learner can ask the leader to decide missing slots, which may need a new phase 1. Until
+    /// this time, such requests start none.
     no_phase1_for_learners_until: Instant,
+    /// The slots that are reserved, in flight, or chosen but not known to be delivered.
     pipeline: Pipeline,
+    /// The acceptors outside the primary quorum, and the accept requests that are delayed for them.
     spares: SpareAcceptors,
     heartbeats: Heartbeats,
+    /// Tracks the commands that the leader has proposed by itself, such as a higher format version.
     control_commands: ControlCommands,
-    /// The learners' commands that are queued or proposed. For a tick (a clock reading for the
-    /// leases), the key is the number of the previous tick. For any other command, it is `None`.
+    /// The learners' own commands that are queued or proposed, to drop duplicates. For a tick (a
+    /// clock reading for the leases), the map's key is the number of the previous tick. For any
+    /// other command, it is `None`.
     learner_commands: BTreeMap<Option<u64>, CommandId>,
     /// The change of the members that is under way.
     member_change: Option<Box<MemberChange>>,
@@ -122,8 +129,9 @@ impl Leading {
             is_epoch_sealed,
         } = election;
         let settings = &shared.config.settings;
-        // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Requests
-        // that arrive now were sent before its result, and writes must get some time too.
+        // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Further
+        // requests that arrive now were sent before this phase 1 had ended, and writes must get
+        // some time too.
         let keep_ballot_for =
             if shared.log.has_unresolved_slot() && !planted(Bug::RepeatPhase1AtOnce) {
                 (duration * 2).min(settings.timeout * SLOW_LEARNER_ELECTION_TIMEOUTS)
@@ -147,9 +155,10 @@ impl Leading {
             resign_by: None,
             successor: None,
         };
-        // Propose something at once. An earlier leader may have proposed a change of the members
-        // that no acceptor of this quorum has seen. Once a slot of this leader is chosen, that
-        // change can never take effect, and the nodes that it would have added are not needed.
+        // Propose something at once, to settle any earlier change of the members. A previous leader
+        // may have proposed a change that no acceptor of this quorum has seen. Once a slot of this
+        // leader is chosen, that change can never take effect, and the nodes that it would have
+        // added are not needed.
         if !is_epoch_sealed
             && shared.log.format() >= Some(FormatVersion::MEMBERS)
             && !planted(Bug::LeadInSilence)
@@ -193,14 +202,14 @@ impl Leading {
         others.into_iter().flatten().fold(self.heartbeats.due_at(), Instant::min)
     }
 
-    /// Ends a round of inputs, and sends the proposals that it has produced.
+    /// Sends the proposals that the inputs since the last call have produced.
     pub(super) fn flush(
         &mut self,
         shared: &mut Shared,
         now: Instant,
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
-        // The change goes first, because it may forbid further slots.
+        // Advance a change of the members first, because it may pause new proposals.
         self.advance_change(shared, now, out);
         if shared.submissions.has_commands_awaiting_format() {
             let admission = self.admission(shared, now);
@@ -222,8 +231,8 @@ impl Leading {
             return Some(resigned);
         }
         if now < self.heartbeats.due_at() {
-            // The tick was for the spare acceptors or for a change of the members. `flush` handles
-            // both.
+            // No heartbeat is due. The timer fired for delayed accept requests or for a change of
+            // the members, and `flush` handles both.
             return None;
         }
         let timeout = shared.election_timeout(now) + shared.distance.extra_timeout_for_round_trip();
@@ -307,7 +316,7 @@ impl Leading {
     ) {
         if is_new_format {
             // In a new cluster, the first key-value requests are waiting for the next format
-            // version, so do not leave this to the next tick.
+            // version. So propose it now, instead of with the next heartbeat.
             self.propose_format_raise(shared);
             self.propose_new_term(shared, now);
         }
@@ -341,9 +350,9 @@ impl Leading {
 
     /// Decides what to do after an acceptor has promised the `higher` ballot.
     ///
-    /// Normally the leader begins phase 1 again at once. But if it is outbid twice within a
-    /// timeout, or right after its election or a long stall, it has a rival. Then it follows for a
-    /// random time, so that the two proposers do not keep replacing each other.
+    /// Normally the leader begins phase 1 again at once. But it assumes a rival if it is outbid
+    /// twice within a timeout, right after its election, or after a long stall. It then becomes a
+    /// follower for a random time, so that the two proposers do not keep replacing each other.
     fn on_outbid(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
         let is_repeated = shared.leadership.was_deposed_within(now, shared.config.settings.timeout);
         let has_rival =
@@ -370,18 +379,19 @@ impl Leading {
             return None;
         }
         if self.heartbeats.own_stall_duration(now).is_some() {
-            // This leader was replaced while its process was stalled. The overdue heartbeat shows
-            // the other proposers that their election was needless, so they lengthen their timeout.
+            // This leader was replaced while its process was stalled. Send the overdue heartbeat
+            // anyway. It shows the other proposers that their election was needless, so they
+            // lengthen their timeout.
             out.extend(shared.cluster.peers().heartbeats(self.ballot));
         }
         Some(Transition::FollowLeader(ballot))
     }
 
-    /// Handles a pre-vote responder's report that it hears another leader, and that its acceptor
-    /// has `promised` this ballot.
+    /// Handles an acceptor's report that it receives heartbeats from another leader, and has
+    /// `promised` this ballot. Steps down if that ballot is higher.
     ///
-    /// A replaced leader must stop its heartbeats, because the nodes that still hear them do not
-    /// look for a relay to the new leader.
+    /// A replaced leader must stop its heartbeats. A node that still receives them does not look
+    /// for a route to the new leader through a third node.
     pub(super) fn on_other_leader_heard(&self, promised: Ballot) -> Option<Transition> {
         let is_replaced = self.ballot < promised && !planted(Bug::LeadBesideSuccessor);
         is_replaced.then_some(Transition::StepDown(StepDown::Deposed(promised)))
@@ -423,7 +433,8 @@ impl Leading {
         self.resign_once_idle_or_overdue(shared, now, out)
     }
 
-    /// If the leader is to resign, does so once no command is left or the time is up.
+    /// If the leader is handing over or shutting down, resigns once no command is left or
+    /// `resign_by` has passed.
     fn resign_once_idle_or_overdue(
         &mut self,
         shared: &Shared,
@@ -472,7 +483,8 @@ impl Leading {
         }
     }
 
-    /// Returns whether the leader only finishes its queue and its slots, in order to resign.
+    /// Returns whether the leader is handing over or shutting down, and only finishes the commands
+    /// that it already has.
     const fn is_resigning(&self) -> bool {
         self.resign_by.is_some()
     }

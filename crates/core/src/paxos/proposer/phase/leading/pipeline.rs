@@ -32,8 +32,8 @@ const BUSY_BYTES_MIN: usize = 64 << 10;
 /// The slots of one leader. Each slot below `next_slot` is reserved, in flight or chosen.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
-    /// The slots whose values phase 1 has found, or that hold the leader's own commands. They are
-    /// sent before any batch from the queue.
+    /// The slots whose value is fixed but not sent yet: values that phase 1 has found, and the
+    /// leader's own commands. They are sent before any batch from the queue.
     reserved_batches: BTreeMap<Slot, Batch>,
     in_flight: BTreeMap<Slot, Proposal>,
     /// The commands of the slots that are chosen, but not known to be delivered.
@@ -47,7 +47,7 @@ pub(crate) struct Pipeline {
     next_slot: Slot,
     /// The first slot above all proposals of earlier leaders that phase 1 has found.
     first_own_slot: Slot,
-    /// Whether the last slot holds a seal, which ends the epoch. Nothing may follow a seal.
+    /// Whether the last slot holds a seal, the command that ends the epoch. No slot may follow it.
     is_epoch_sealed: bool,
     /// The slot that was chosen most recently, and when.
     last_chosen: (Slot, Instant),
@@ -63,13 +63,16 @@ pub(super) struct Proposal {
     batch: Batch,
     digest: BatchDigest,
     votes: Tally,
-    /// The number of distinct voters, counted apart from `votes`. Comparing the two is how the
-    /// simulator notices a tally that counts a repeated vote twice.
+    /// The number of distinct voters, counted separately from `votes`. The simulator compares the
+    /// two, to detect a repeated vote that is counted twice.
     voter_count: usize,
+    /// The commands in `batch`, each with the gateway's message that contained it.
     submission_ids: Vec<SubmissionId>,
     /// The only learner that the acceptors send their votes to, or `None` for all learners.
     vote_counting_learner: Option<LearnerId>,
+    /// When the accept requests were last sent.
     sent_at: Instant,
+    /// What this proposal adds to the bytes in flight, which `Pipeline::window` limits.
     window_share: WindowShare,
     /// The backoff for resending this proposal. Acceptors write every copy to disk, so frequent
     /// copies would make slow disks even slower.
@@ -149,7 +152,8 @@ impl Pipeline {
         self.is_epoch_sealed
     }
 
-    /// Returns whether the slots in flight and `queued` further commands may keep the CPUs busy.
+    /// Returns whether the load is high: many commands are in flight or `queued`, or many bytes are
+    /// in flight.
     pub(super) fn is_busy(&self, queued: usize) -> bool {
         let commands: usize = self.in_flight.values().map(|it| it.submission_ids.len()).sum();
         commands + queued >= BUSY_COMMANDS_MIN || self.window.bytes() >= BUSY_BYTES_MIN
@@ -165,7 +169,8 @@ impl Pipeline {
         self.highest_slot_with_quorum >= slot
     }
 
-    /// Returns whether a learner has reported every slot that an earlier leader may have chosen.
+    /// Returns whether a learner has reported as delivered every slot that an earlier leader may
+    /// have chosen.
     pub(super) fn are_earlier_slots_delivered(&self) -> bool {
         self.delivered_through.next() >= self.first_own_slot
     }
@@ -214,7 +219,7 @@ impl Pipeline {
         self.is_epoch_sealed = true;
     }
 
-    /// Returns the next slot. The caller must give it a value at once.
+    /// Allocates the next unused slot. The caller must give it a value at once.
     pub(super) fn allocate_slot(&mut self) -> Slot {
         let slot = self.next_slot;
         self.next_slot = slot.next();
@@ -225,8 +230,8 @@ impl Pipeline {
         !self.reserved_batches.is_empty()
     }
 
-    /// Removes the lowest reserved slot so that it can be sent, unless the bytes in flight have
-    /// reached the hard limit.
+    /// Takes the lowest slot whose value is fixed but not sent yet. Returns `None` if there is
+    /// none, or if the bytes in flight have reached the hard limit.
     pub(super) fn take_reserved_batch(&mut self) -> Option<(Slot, PackedBatch)> {
         if self.window.bytes() >= window::WINDOW_BYTES_MAX {
             return None;
@@ -270,7 +275,8 @@ impl Pipeline {
             return None;
         }
         if !proposal.votes.insert(vote.acceptor) {
-            // An acceptor votes again for each copy of the request that it receives.
+            // Ignore a repeated vote. An acceptor votes again for each copy of the request that it
+            // receives.
             return None;
         }
         proposal.voter_count += 1;
@@ -334,8 +340,8 @@ impl Pipeline {
         }
     }
 
-    /// Sends the proposals again that were not chosen within `timeout`, or within the time that the
-    /// bytes in flight need if that is longer. A proposal's timeout doubles with each resend.
+    /// Resends the proposals that were not chosen in time. A proposal waits for `timeout`, which
+    /// doubles with each resend. It waits longer if the bytes in flight need more time than that.
     pub(super) fn resend_overdue(
         &mut self,
         now: Instant,
@@ -348,8 +354,8 @@ impl Pipeline {
         let (last_chosen, chosen_at) = self.last_chosen;
         let backlog_timeout = self.window.reply_timeout();
         for (&slot, proposal) in &mut self.in_flight {
-            // A slot after the last chosen one was queued behind it. So its timeout starts when
-            // that slot was chosen.
+            // A slot above the last chosen one had to wait for that slot at the acceptors. So its
+            // timeout starts only when that slot was chosen.
             let was_behind = slot > last_chosen && !planted(Bug::ResendBehindBacklog);
             let since = if was_behind { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
             if now.since(since) < backlog_timeout.max(proposal.resend_backoff.wait(timeout)) {
@@ -395,7 +401,7 @@ impl Proposal {
         ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch: self.batch.clone() }
     }
 
-    /// Sends the batch to `learners`, wrapped by `message`.
+    /// Sends the batch to `learners`. `message` builds the message, either `Proposed` or `Chosen`.
     pub(super) fn send_to_learners(
         &self,
         learners: impl Iterator<Item = LearnerId>,
