@@ -18,31 +18,32 @@ use crate::types::{Batch, NodeId, Slot};
 /// delays the acceptor's votes, and another learner may send the slot in the meantime.
 const REQUESTS_BEFORE_JOURNAL_READ: u32 = 4;
 
-/// At most this many journal segments are searched for one page of votes. A later vote in the same
-/// slot is usually close to the first one, so the search need not go further.
+/// At most this many journal segments are searched for one page of votes. If a slot has several
+/// votes, they are usually close together in the journal, so the search need not go further.
 const SEGMENTS_READ_MAX: usize = 2;
 
 /// The bytes that each vote adds to the size of a page, besides its batch.
 const VOTE_OVERHEAD_BYTES: usize = 64;
 
-/// The latest `Fetch` of trimmed slots from each learner.
+/// The latest `Fetch` from each learner for trimmed slots, whose votes the acceptor no longer has
+/// in memory.
 #[derive(Debug, Default)]
 pub(super) struct TrimmedVoteFetches(BTreeMap<NodeId, FetchHistory>);
 
-/// One learner's repeated requests for a trimmed slot.
+/// One learner's repeated requests for a slot whose vote the acceptor no longer has in memory.
 #[derive(Debug, Default)]
 struct FetchHistory {
     /// The first slot that the learner requested.
     slot: Slot,
     /// How many times in a row the learner requested `slot`.
     request_count: u32,
-    /// The slot after the last page of trimmed votes that the learner was sent.
+    /// The slot after the last vote that was read from the journal and sent to the learner.
     sent_page_end: Slot,
 }
 
 impl TrimmedVoteFetches {
-    /// If `reply` is for a `Fetch` of trimmed slots, and `learner` keeps requesting them, replaces
-    /// the page in `reply` with votes from the journal.
+    /// Puts votes from the journal into `reply`, if `learner` keeps fetching slots whose votes the
+    /// acceptor has dropped (trimmed) from memory. Leaves any other reply unchanged.
     pub(super) fn add_trimmed_votes<S: Storage>(
         &mut self,
         learner: NodeId,
@@ -51,21 +52,24 @@ impl TrimmedVoteFetches {
         journal: &Journal<S>,
     ) {
         let Reply::Votes { from_slot, votes, next_slot, trimmed_slot } = reply else { return };
-        // Slots that are not trimmed were already served from memory.
+        // The acceptor still has the votes after `trimmed_slot` in memory, so the reply already
+        // contains them.
         if from_slot > trimmed_slot || planted(Bug::HideTrimmedVotes) {
             return;
         }
         let history = self.0.entry(learner).or_default();
         history.request_count = match *from_slot {
             slot if slot == history.slot => history.request_count.saturating_add(1),
-            // The learner has used the last page and wants the next one, so it need not wait again.
+            // The learner has used the last page of votes and wants the next one, so read the
+            // journal at once.
             slot if (history.slot..=history.sent_page_end).contains(&slot) => {
                 REQUESTS_BEFORE_JOURNAL_READ
             }
             _ => 1,
         };
         history.slot = *from_slot;
-        // Read only for the 4th, 8th, 16th, ... request, because the journal may not have the slot.
+        // Read the journal only for the 4th, 8th, 16th, ... request, because it may not have the
+        // slot at all.
         if history.request_count < REQUESTS_BEFORE_JOURNAL_READ
             || !history.request_count.is_power_of_two()
         {
@@ -81,8 +85,9 @@ impl TrimmedVoteFetches {
     }
 }
 
-/// Reads one page of trimmed votes of the acceptor's epoch from the journal, beginning at the slot
-/// `from`. A read error ends the search in its segment.
+/// Reads one page of votes from the journal, beginning at the slot `from`. The page has only votes
+/// of the acceptor's epoch that it has dropped (trimmed) from memory. After a read error, the rest
+/// of that segment is skipped.
 fn read_trimmed_votes<S: Storage>(
     acceptor: &Acceptor,
     journal: &Journal<S>,

@@ -21,8 +21,9 @@ impl HighWaterMarks {
         *highest = (highest.0.max(ballot), highest.1.max(slot));
     }
 
-    /// Returns `message`, followed by a reminder if `message` tells an acceptor to join an epoch.
-    /// An acceptor ignores reminders until it is in the epoch, so an earlier one had no effect.
+    /// Returns `message`. If it tells an acceptor to join an epoch, it is followed by a reminder of
+    /// that acceptor's highest reported ballot and slot. An acceptor ignores reminders until it is
+    /// in the epoch, so an earlier one had no effect.
     pub(super) fn with_reminder(&self, message: Outbound) -> impl Iterator<Item = Outbound> {
         let reminder = if let Outbound::Acceptor(acceptor, ToAcceptor::Begun { .. }) = &message {
             self.reminder_for(*acceptor)
@@ -32,7 +33,9 @@ impl HighWaterMarks {
         std::iter::once(message).chain(reminder)
     }
 
-    /// Returns the reminder for `acceptor`, or `None` if this node has recorded no reply from it.
+    /// Returns a message that reminds `acceptor` of the highest ballot and slot that it has
+    /// reported, so that it notices lost votes. Returns `None` if this node has recorded no reply
+    /// from it.
     pub(super) fn reminder_for(&self, acceptor: AcceptorId) -> Option<Outbound> {
         let &(ballot, slot) = self.0.get(&acceptor)?;
         Some(Outbound::Acceptor(acceptor, ToAcceptor::Remembered { ballot, slot }))

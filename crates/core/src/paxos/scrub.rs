@@ -1,7 +1,8 @@
 //! Checks the files of an acceptor or a learner, so that damage is found while other copies exist.
 //!
-//! The role that owns the files lists the [`Check`]s. Any thread can run them, and then reports the
-//! failures to the owner. The owner ignores a failure if it has released the file meanwhile.
+//! The acceptor or learner that owns the files lists the [`Check`]s. Any thread can run them, and
+//! then reports the failures to the owner. The owner ignores a failure if it has released the file
+//! meanwhile.
 
 use std::fmt;
 
@@ -13,14 +14,15 @@ use crate::types::StorageId;
 /// A file in the directory of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileId {
-    /// A segment or a value file. [`ValueFile::number_of`] distinguishes them.
+    /// A journal segment, or a file with a learner's old values. [`ValueFile::number_of`]
+    /// distinguishes them.
     Log(Generation),
-    /// A damaged segment or value file in quarantine. It is kept until its contents are safe
-    /// elsewhere.
+    /// A damaged journal segment or value file that was moved into quarantine. It is kept until its
+    /// contents are safe elsewhere.
     Aside(Generation),
     /// The snapshot of the state at a *cut*: a slot before which a learner may delete its log.
     Snapshot(Cut),
-    /// The checkpoint.
+    /// The checkpoint of a learner's state.
     Checkpoint,
     /// The file `start`, which records where the log begins and which value files belong to it.
     Start,
@@ -33,14 +35,16 @@ pub struct Check(pub(super) Expected);
 /// What a file must contain to pass its check.
 #[derive(Debug, Clone)]
 pub(super) enum Expected {
-    /// The file must be a segment of full size, whose batches are intact up to this position.
+    /// The file must be a journal segment of full size, whose records are intact up to this
+    /// position.
     Segment(SegmentEnd),
     /// The file must be a complete value file.
     Volume(ValueFile),
     /// The file must be a checkpoint or a snapshot with a correct checksum.
     State(FileId),
-    /// The file `start` must record that the log begins here or later. With `None`, the file may be
-    /// missing, because the checkpoint records the same information.
+    /// The file named `start`, which says where the log begins, must name this position or a later
+    /// one. With `None`, that file may be missing, because the checkpoint records the same
+    /// information.
     Start(Option<LogStart>),
 }
 
@@ -99,8 +103,9 @@ impl FileId {
         if !found.records.is_empty() || file.is_empty() {
             return Ok(found);
         }
-        // No record was found, perhaps because the first header, which has the salt, is damaged.
-        // Try again with the salt of the next segment, which is the same.
+        // No record was found, perhaps because the first header is damaged. That header has the
+        // salt, a random number by which the journal's frames are recognized. The next segment has
+        // the same salt, so try again with its copy.
         let next = generation.next();
         let neighbour =
             if matches!(self, Self::Log(_)) { Self::Log(next) } else { Self::Aside(next) };
@@ -148,8 +153,9 @@ pub fn may_repair(
     })
 }
 
-/// Returns the newest intact summary in `segments`, which are in ascending order. The inner result
-/// is an error if a newer binary wrote the segments.
+/// Returns the newest intact summary, which is the record of the node's state that begins each
+/// journal segment. `segments` must be in ascending order. The inner result is an error if a newer
+/// binary wrote the segments.
 ///
 /// # Errors
 /// When a segment cannot be read for another reason than damage.
@@ -169,8 +175,8 @@ pub fn newest_summary(
     Ok(Ok(None))
 }
 
-/// Returns the intact records in `segments`, which are in ascending order. A recovery without a
-/// quorum uses them.
+/// Returns the intact records in the journal's `segments`, which must be in ascending order. These
+/// records are used to recover a cluster that has lost its quorum.
 ///
 /// # Errors
 /// When a segment cannot be read for another reason than damage.

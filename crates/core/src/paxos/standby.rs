@@ -7,7 +7,7 @@
 //! votes under whichever identity its newest epoch names:
 //!
 //! - If the whole journal becomes readable, the acceptor resumes its own identity. It keeps the
-//!   standby, because a seal that names the standby may be in progress.
+//!   standby, because a membership change that admits the standby may be in progress.
 //! - If an epoch names the standby, the acceptor *adopts* that identity permanently, and
 //!   quarantines the old journal.
 
@@ -21,32 +21,35 @@ use crate::types::{AcceptorId, Backoff, Instant, StorageId};
 /// The first wait before unreadable files are read again.
 const FIRST_REREAD_DELAY: Duration = Duration::from_millis(500);
 
-/// An acceptor's second storage identity, which it uses to ask for readmission while it cannot read
-/// its journal. This value is stored on disk.
+/// An acceptor's replacement identity. While the acceptor cannot read its journal, it asks to be
+/// readmitted under this second storage id. This value is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
-    /// The storage id of the standby.
+    /// The storage id of the replacement identity.
     pub storage: StorageId,
-    /// The number of the newest epoch that is known to name the acceptor's original identity, or 0.
+    /// The number of the newest known epoch in which the acceptor is a member under its original
+    /// storage id, or 0.
     pub own_epoch: u64,
 }
 
-/// The decision between an acceptor's original identity and its standby. It must be on disk before
-/// the acceptor handles the requests that led to it.
+/// Whether an acceptor continues under its original storage identity, or under its standby
+/// (replacement) identity. The decision must be on disk before the acceptor handles the requests
+/// that led to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
-    /// Quarantine the journal, and continue as the standby with an empty journal.
+    /// Quarantine the old journal, and continue under the replacement identity with an empty
+    /// journal.
     Adopt,
     /// Keep the original identity, and store this epoch number as [`Standby::own_epoch`]. If the
-    /// journal becomes unreadable again, a late announcement of an earlier epoch must not cause a
-    /// switch to the standby.
+    /// journal becomes unreadable again, the number keeps a late announcement of an earlier epoch
+    /// from causing a switch to the replacement identity.
     Stay(u64),
 }
 
 impl Standby {
-    /// Returns what the host must do before it passes `requests` to `acceptor`, whose original
-    /// identity is `own`. Returns `None` unless a request announces a new epoch that names one of
-    /// the two identities.
+    /// Decides whether `acceptor` continues under its original storage id `own`, or under this
+    /// replacement id. Call this before passing `requests` to the acceptor. Returns `None` unless a
+    /// request announces a new epoch that contains one of the two ids.
     pub fn switch<'r>(
         self,
         (me, own): (AcceptorId, StorageId),
@@ -69,8 +72,9 @@ impl Standby {
         }
     }
 
-    /// Returns whether `request` may be passed to the acceptor while the standby is not adopted. An
-    /// epoch that names the standby is withheld, because the standby may join only after adoption.
+    /// Returns whether `request` may be passed to the acceptor before it has switched to this
+    /// replacement identity. The announcement of an epoch that contains the replacement is
+    /// withheld, because the acceptor may join that epoch only after the switch.
     #[must_use]
     pub fn admits(self, me: AcceptorId, request: &Request) -> bool {
         !matches!(&request.message, ToAcceptor::Begun { epoch } if epoch.names(me, self.storage))

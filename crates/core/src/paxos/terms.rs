@@ -14,20 +14,21 @@ use super::state_machine::Term;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Backoff, Instant, Revision};
 
-/// The request number of an announcement. No read has this number, so older binaries drop the page
-/// as an unexpected reply.
+/// The request number that marks a `ReadPage` as the announcement of a term. No read has this
+/// number, so older binaries drop the announcement as an unexpected reply.
 const ANNOUNCEMENT_REQUEST_NUMBER: u64 = 0;
 
-/// How many terms a client node remembers. A response from before all of them gets the first term.
+/// How many terms a client node remembers. A response at a revision before all of them reports term
+/// 1.
 const REMEMBERED_TERMS_MAX: usize = 16;
 
-/// The first wait before an announcement is repeated.
+/// The first wait before a learner announces its term again.
 const FIRST_REANNOUNCE_DELAY: Duration = Duration::from_secs(1);
 
-/// Decides when a learner announces its term.
+/// Decides when a learner announces its term (etcd's `raft_term`) to the client nodes.
 ///
-/// Announcements are repeated, at growing intervals. A full queue may drop one, and a client node
-/// trusts one fully only if it comes from the learner that serves its reads, which changes when a
+/// Announcements are repeated at growing intervals, for two reasons. A full queue may drop one. And
+/// a client node fully trusts only the learner that serves its reads, and picks another when that
 /// learner dies.
 ///
 /// Holds the term that was announced last, when the next repetition is due, and the backoff.
@@ -55,7 +56,8 @@ impl Announcer {
 pub struct KnownTerms(BTreeMap<u64, Revision>);
 
 impl KnownTerms {
-    /// Returns the page with which a learner announces `term`.
+    /// Returns the message with which a learner announces `term`. It has the form of a reply to a
+    /// read.
     #[must_use]
     pub fn announcement(term: Term) -> ReadPage {
         let body = [term.number, term.revision.get()].map(u64::to_le_bytes);
@@ -73,9 +75,11 @@ impl KnownTerms {
         Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
     }
 
-    /// The term's first revision is ambiguous: a learner that stopped just before the term is at
-    /// that revision too. So it is assigned to the new term only if the learner that serves the
-    /// reads announces it.
+    /// Records a learner's announcement that `term` began at `revision`.
+    ///
+    /// That revision is ambiguous: a learner that stopped just before the term is at that revision
+    /// too. So the revision counts as part of the new term only if the announcing learner
+    /// `serves_reads` for this node.
     pub fn hear(&mut self, (term, revision): (u64, Revision), serves_reads: bool) {
         let includes_first = serves_reads || planted(Bug::BorrowTerm);
         let from = if includes_first { revision } else { revision.next() };

@@ -10,34 +10,35 @@ use std::time::Duration;
 use crate::types::Instant;
 use crate::types::planted::{Bug, planted};
 
-/// The window is sized so that a write behind a full window waits about this much longer than a
-/// small write on an idle link.
+/// The limit on bytes in flight is chosen so that a write behind a full backlog waits about this
+/// much longer than a small write on an idle link.
 const BACKLOG_DELAY_TARGET: Duration = Duration::from_secs(1);
 
-/// The largest window. The queues of the links hold little more than this.
+/// The highest limit on bytes in flight. The send queues of the links hold little more than this.
 pub(super) const WINDOW_BYTES_MAX: usize = 16 << 20;
 
-/// The smallest window. At this size, round trips and syncs account for most of the time.
+/// The lowest limit on bytes in flight. At this size, round trips and disk syncs account for most
+/// of a write's time.
 const WINDOW_BYTES_MIN: usize = 128 << 10;
 
 /// A backlog of at most this size is too small to measure the throughput.
 const SMALL_BACKLOG_BYTES_MAX: usize = WINDOW_BYTES_MIN / 2;
 
-/// The window before the first measurement.
+/// The limit on bytes in flight before the throughput is first measured.
 const INITIAL_WINDOW_BYTES: usize = 2 * WINDOW_BYTES_MIN;
 
-/// The largest window without a recent measurement.
+/// The highest limit on bytes in flight without a recent measurement of the throughput.
 const UNMEASURED_WINDOW_BYTES_MAX: usize = 1 << 20;
 
 /// The minimum time for which a measurement of the throughput stays valid.
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(2);
 
-/// The window grows to at most this multiple of the measured bytes, because links let short bursts
-/// pass faster than they can sustain.
+/// The limit on bytes in flight grows to at most this multiple of the measured bytes, because links
+/// let short bursts pass faster than they can sustain.
 const WINDOW_GROWTH_FACTOR_MAX: usize = 4;
 
-/// The time allowed for each byte in flight without a measurement. A write crosses the network
-/// twice, so this suffices for links of 2 Mbit/s.
+/// The time allowed for each byte in flight while the throughput is unmeasured. A write crosses the
+/// network twice, so this suffices for links of 2 Mbit/s.
 const ASSUMED_TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
 /// The longest reply timeout while the throughput is unmeasured. It leaves a caller time for two
@@ -78,12 +79,14 @@ pub(super) struct Window {
 /// How long a backlog of writes took.
 #[derive(Debug, Clone, Copy)]
 struct ThroughputMeasurement {
+    /// The bytes that were in flight when the measured write was sent.
     bytes: usize,
+    /// The time until the reply to that write arrived.
     took: Duration,
     expires_at: Instant,
 }
 
-/// The part of a window that one write occupies.
+/// One write's share of the bytes in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowShare {
     bytes: usize,
@@ -91,7 +94,7 @@ pub(super) struct WindowShare {
     /// which their transfer is timed. `None` after an outage, which makes the measurement
     /// meaningless.
     backlog_when_sent: Option<(usize, Instant)>,
-    /// Whether the window was at [`WINDOW_BYTES_MIN`] when the write was sent.
+    /// Whether the limit on bytes in flight was at [`WINDOW_BYTES_MIN`] when the write was sent.
     was_sent_in_smallest_window: bool,
 }
 
@@ -126,17 +129,19 @@ impl Window {
         limit.saturating_sub(self.bytes)
     }
 
-    /// Returns whether a write of this size may be sent. An empty window admits any write, however
-    /// large.
+    /// Returns whether a write of this size may be sent. If nothing is in flight, any write may be
+    /// sent, however large.
     pub(super) fn has_capacity_for(&self, bytes: usize) -> bool {
         self.bytes == 0 || bytes <= self.free_bytes()
     }
 
-    /// Adds a write that is sent for the first time, and returns its share of the window.
+    /// Counts a write as in flight when it is first sent. Returns the record that `measure_reply`
+    /// and `remove_write` need for it.
     pub(super) fn add_write(&mut self, now: Instant, bytes: usize) -> WindowShare {
         let since = self.last_progress_at.filter(|_| self.bytes > 0).unwrap_or(now);
         self.last_progress_at = Some(since);
-        // The link may have changed since an expired measurement, so be cautious again.
+        // The link's throughput may have changed since the last measurement. Once that has expired,
+        // lower the limit again.
         if self.last_measurement.take_if(|measured| measured.expires_at < now).is_some() {
             self.limit_bytes = self.limit_bytes.min(UNMEASURED_WINDOW_BYTES_MAX);
         }
@@ -156,8 +161,8 @@ impl Window {
         let Some((bytes, since)) = share.backlog_when_sent else { return };
         let took = now.since(since);
         let latency_max = if share.was_sent_in_smallest_window && bytes <= WINDOW_BYTES_MIN {
-            // Even the smallest window took this long, so the time is latency and not backlog. A
-            // still smaller window would not help.
+            // The write took this long even at the lowest limit on bytes in flight. So the time is
+            // latency and not backlog, and a lower limit would not help.
             took
         } else if bytes <= SMALL_BACKLOG_BYTES_MAX && self.bytes <= WINDOW_BYTES_MIN {
             self.latency * 2 + LATENCY_INCREASE_STEP
@@ -212,8 +217,9 @@ impl Window {
         self.last_progress_at.map_or(Duration::ZERO, |at| now.since(at))
     }
 
-    /// Returns how long to wait for a reply before a retry: the delay that the backlog and slow
-    /// disks can explain. After a broken link, the owner retries without waiting for this.
+    /// Returns how long to wait for a reply before a retry. That is as long as the backlog and slow
+    /// disks could plausibly delay the reply. After a broken link, the sender retries without
+    /// waiting for this.
     pub(super) fn reply_timeout(&self) -> Duration {
         if planted(Bug::ResendBehindBacklog) {
             return Duration::ZERO;

@@ -1,8 +1,8 @@
-//! The position of a reader of the list's events. The API calls it the `cursor` of a page.
+//! The position of a reader in the list of values. The API calls it the `cursor` of a page.
 //!
 //! After a restore, the same index may hold a different value. A reader that is limited to a prefix
-//! cannot check this itself, because it may not read the last value that it has passed. So the
-//! bookmark contains a digest of that write, and a learner checks the digest.
+//! cannot detect this itself, because it may have no permission to read the value before its
+//! position. So the bookmark contains a digest of that write, and a learner checks the digest.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,20 +10,21 @@ use std::str::FromStr;
 use crate::types::xxh3::xxh3_64;
 use crate::types::{CommandId, EpochDigest, Index};
 
-/// A position in one history of the list.
+/// A reader's position in the list of values, with enough information to detect a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bookmark {
-    /// The first index that the reader has not passed.
+    /// The index at which the reader continues.
     pub next: Index,
-    /// Identifies the history of the list. Each restore begins a new history.
+    /// Identifies the history of the list of values. Each restore from a backup begins a new
+    /// history.
     pub history: EpochDigest,
-    /// The [digest](Self::digest) of the last value before `next`, or 0 if the list has none.
+    /// The [digest](Self::digest) of the last value before `next`, or 0 if there is no such value.
     pub last: u64,
 }
 
 impl Bookmark {
-    /// Returns a digest that identifies the `write` of a value without revealing it. The value may
-    /// lie outside the reader's prefix.
+    /// Returns a digest that identifies the command that wrote a value, without revealing that
+    /// command. The reader may have no permission to see the value.
     #[must_use]
     pub fn digest(write: CommandId) -> u64 {
         xxh3_64(&[&write.session.0.as_bytes()[..], &write.sequence.0.to_le_bytes()].concat())

@@ -1,8 +1,8 @@
 //! Tracks the position in a long response to a range, so that another learner can resume it.
 //!
-//! The response arrives in parts, each preceded by its length. All learners cut the same parts at
-//! the same revision. So after a failure, the next learner skips the complete parts, and the cursor
-//! drops the bytes of the unfinished part that the caller already has.
+//! The response arrives in parts, each preceded by its length. At the same revision, all learners
+//! split the response into the same parts. So after a failure, the next learner skips the complete
+//! parts, and the cursor drops the bytes of the unfinished part that the caller already has.
 
 use bytes::{Buf as _, Bytes};
 
@@ -25,13 +25,15 @@ pub enum Need {
     Bytes(usize),
 }
 
+/// The position in a long response to a range request, from which another learner can resume it.
+///
 /// The code that performs the I/O reads from the learner whatever [`Cursor::need`] asks for, and
 /// reports it with [`Cursor::on_length`] or [`Cursor::on_chunk`]. If the learner fails, that code
 /// calls [`Cursor::on_failure`], requests the returned range from another learner, and checks that
 /// learner's response with [`Cursor::on_resumed`].
 #[derive(Debug)]
 pub struct Cursor {
-    /// The range, pinned to the revision of the response.
+    /// The range request, pinned to the revision of the response.
     range: Range,
     /// The size of the whole response, in bytes.
     response_bytes: u64,
@@ -46,7 +48,7 @@ pub struct Cursor {
     /// How many bytes of the current part the current learner has sent. `None` until it has sent
     /// the length. After a failover, this starts below `part_bytes_delivered`.
     part_bytes_received: Option<usize>,
-    /// The failures since the last new byte.
+    /// How many times learners have failed since the caller last got a new byte.
     failures_without_progress: u32,
 }
 
@@ -146,7 +148,7 @@ impl Cursor {
             .ok_or(Aborted)
     }
 
-    /// Checks the `extent` with which another learner resumes the response.
+    /// Checks that the learner which resumes the response reports the same total size in `extent`.
     ///
     /// # Errors
     /// When that learner's response has a different size.

@@ -13,7 +13,8 @@
 //! 3. A response below the read's minimum revision, its *floor*, is discarded, and the learners are
 //!    asked again. Only a node that is cut off from the leader accepts such a response, because its
 //!    learners may never advance.
-//! 4. On a node that is cut off, a linearizable read fails as soon as a probe finds no quorum.
+//! 4. On a node that is cut off, a linearizable read fails as soon as a *probe*, an empty read,
+//!    finds no quorum.
 //! 5. A long response resumes at the same revision and the same byte.
 
 mod bookmark;

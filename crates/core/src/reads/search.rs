@@ -8,11 +8,11 @@ use crate::types::{Instant, LearnerId, NodeId, Revision};
 /// How long a learner may take before the next learner is asked.
 pub const HEDGE: Duration = Duration::from_millis(250);
 
-/// The pause between two probes for a quorum. A read whose timeout is not longer than this makes no
-/// probes.
+/// The pause between two probes, the empty reads that test whether a quorum is reachable. A read
+/// whose timeout is not longer than this makes no probes.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A probe that takes longer than this counts as having found no quorum.
+/// A test read (probe) that takes longer than this counts as having found no quorum.
 const QUORUM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pauses before a lagging learner is asked again, in milliseconds. A learner usually lags by
@@ -25,7 +25,7 @@ const PAUSE_BEFORE_ASKING_ALL_AGAIN: Duration = Duration::from_millis(50);
 /// How a request reaches a learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// Over the link between the nodes. Only for short responses.
+    /// Over the persistent connection between the nodes. Only for short responses.
     Link,
     /// Within the process.
     Local,
@@ -47,8 +47,8 @@ pub struct Read {
     pub floor: Revision,
     /// A learner that was slow or has failed. It is tried last among the reachable learners.
     pub slow: Option<LearnerId>,
-    /// Whether the read tolerates a short loss of the leader: the node then counts as cut off only
-    /// after a long outage.
+    /// Whether the read waits out a short loss of the leader. If so, the node counts as cut off
+    /// from the cluster only after a long outage.
     pub is_patient: bool,
 }
 
@@ -76,7 +76,7 @@ pub struct Candidate {
     http_state: HttpState,
 }
 
-/// The state of a learner's HTTP attempt in the current round.
+/// The state of the HTTP request to one learner, within the current pass over all learners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HttpState {
     /// The learner has not been asked yet.
@@ -143,12 +143,13 @@ pub enum Reply {
 pub enum Step {
     /// Begin this attempt. Only HTTP attempts run concurrently.
     Ask(Attempt),
-    /// Begin a *probe*, an empty linearizable read, replacing any previous probe. Reads need no
-    /// proposer, and some are slow for good reasons. So only a failed probe shows that there is no
-    /// quorum, and that waiting is useless.
+    /// Begin a *probe*: an empty linearizable read that tests whether a quorum is reachable. It
+    /// replaces any previous probe. A missing leader or a slow read does not prove that the quorum
+    /// is gone, because reads need no leader and may be slow for good reasons. Only a failed probe
+    /// shows that waiting is useless.
     Probe,
-    /// Wait until an attempt or the probe finishes, the node becomes cut off, or this time is
-    /// reached.
+    /// Wait until an attempt or the quorum probe finishes, the node loses contact with the leader,
+    /// or this time is reached.
     Wait(Option<Instant>),
     /// Give up: no learner responds.
     Unanswered,
@@ -158,7 +159,7 @@ pub enum Step {
     CutOff,
 }
 
-/// The state of the probe for a quorum.
+/// The state of the probe, an empty read that tests whether a quorum is reachable.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
     /// No probe is running, and the next may begin at this time.
@@ -169,18 +170,19 @@ enum Probe {
 
 /// The search for a learner that serves one read.
 ///
-/// The host calls [`Search::step`] in a loop, and carries out each [`Step`]. It reports each
-/// finished attempt with [`Search::on_reply`], and each finished probe with [`Search::on_probe`].
-/// The search is over when `on_reply` returns `true`, or when `step` gives up.
+/// The I/O layer calls [`Search::step`] in a loop, and carries out each [`Step`]. It reports each
+/// finished attempt with [`Search::on_reply`], and each finished quorum probe with
+/// [`Search::on_probe`]. The search is over when `on_reply` returns `true`, or when `step` gives
+/// up.
 ///
 /// A *round* tries each route, and each learner over HTTP, once. Another round follows only if a
-/// learner responded below the read's floor.
+/// learner responded below the read's minimum revision.
 #[derive(Debug)]
 pub struct Search {
     read: Read,
     learners: Vec<Candidate>,
     began_at: Instant,
-    /// The routes that are left in this round.
+    /// The routes that are left to try before the search starts over.
     remaining_routes: &'static [Route],
     /// When the next attempt may begin. `None` while the search must wait for a running attempt.
     next_attempt_at: Option<Instant>,
@@ -216,8 +218,8 @@ impl Search {
     /// Returns the next action to perform. `is_cut_off` says whether this node has lost contact
     /// with the leader. Call this again after carrying out each step.
     pub fn step(&mut self, now: Instant, is_cut_off: bool) -> Step {
-        // The learners that a cut-off node can reach may never advance to the read's minimum
-        // revision (`floor`), so start again without that minimum.
+        // A node that is cut off from the leader may reach only learners that no longer advance. So
+        // start again without the read's minimum revision (`floor`).
         if is_cut_off && self.read.floor > Revision::ZERO && self.next_attempt_at.is_some() {
             self.read.floor = Revision::ZERO;
             self.begin_round(now);
@@ -228,8 +230,8 @@ impl Search {
                 self.next_attempt_at = (attempt.route == Route::Http).then_some(now + HEDGE);
                 return Step::Ask(attempt);
             }
-            // The round has no attempt left. Start another if a lagging learner may still catch up,
-            // or else wait for the attempts in flight.
+            // Every route and learner has been tried. Start over if a lagging learner may still
+            // catch up, or else wait for the attempts in flight.
             if self.lagging_responses > 0 && self.read.floor > Revision::ZERO {
                 if now.since(self.began_at) >= self.read.timeout {
                     return Step::Lagging;
@@ -267,15 +269,15 @@ impl Search {
         false
     }
 
-    /// Handles the end of the probe. `lacks_quorum` is false if the learners refused the probe for
-    /// any other reason, because the read itself then gets that refusal.
+    /// Handles the result of the read that tests for a quorum. `lacks_quorum` must be `false` if
+    /// that read failed for any other reason, because the real read then reports the same failure.
     pub fn on_probe(&mut self, now: Instant, lacks_quorum: bool) {
         self.quorum_probe =
             if lacks_quorum { Probe::FailsAt(now) } else { Probe::NotBefore(now + PROBE_INTERVAL) };
     }
 
-    /// Returns the step to take while no attempt can begin. A linearizable read on a node that is
-    /// cut off probes for a quorum meanwhile.
+    /// Returns the step to take while no attempt can begin. If the node is cut off from the leader,
+    /// a linearizable read meanwhile tests whether a quorum is reachable.
     fn wait_or_probe_quorum(&mut self, now: Instant, is_cut_off: bool) -> Step {
         let may_probe = self.read.is_linearizable && self.read.timeout > PROBE_INTERVAL;
         if !is_cut_off || !may_probe || planted(Bug::ReadWhileCutOff) {
@@ -294,8 +296,8 @@ impl Search {
         }
     }
 
-    /// Returns the next attempt of this round, or `None` if there is none left. The link and the
-    /// local route get one attempt each, and HTTP one for each learner.
+    /// Returns the next attempt, or `None` if every route has been tried. `Route::Link` and
+    /// `Route::Local` get one attempt each, and `Route::Http` one for each learner.
     fn next_attempt(&mut self) -> Option<Attempt> {
         let Read { slow, timeout, floor, .. } = self.read;
         loop {
@@ -324,7 +326,8 @@ impl Search {
         }
     }
 
-    /// Starts a new round at `at`. Attempts that are still in flight are not repeated.
+    /// Starts over at the time `at` with all routes and learners. Attempts that are still in flight
+    /// are not repeated.
     fn begin_round(&mut self, at: Instant) {
         self.remaining_routes = self.read.routes;
         self.next_attempt_at = Some(at);

@@ -17,7 +17,8 @@ pub struct Incarnation(pub u64);
 /// `round * 100 + proposer`. The HTTP API calls this number `proposal_number`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
-    /// Starts at the clock's time in milliseconds, and only increases.
+    /// The most significant part of the ballot. It is at least the proposer's wall-clock time in
+    /// milliseconds, and only increases.
     pub round: u64,
     /// The proposer that uses this ballot. Two proposers never share one.
     pub proposer: ProposerId,

@@ -14,7 +14,8 @@ use uuid::Uuid;
 use super::xxh3::{Hash128, xxh3_64, xxh3_128};
 use super::{Epoch, FileRecord, FormatVersion, Index, NodeId};
 
-/// The id of a gateway's session. Learners remember sessions to apply each command only once.
+/// The id of the session in which a client node's gateway submits commands. Learners remember
+/// sessions to apply each command only once.
 ///
 /// A gateway draws the first 96 bits at its start. The last 32 bits count the sessions that it has
 /// replaced since then.
@@ -45,21 +46,24 @@ impl SessionId {
         Self(uuid::Builder::from_random_bytes(bytes).into_uuid()).life()
     }
 
-    /// Returns the session for a value that a person proposes by hand through `POST /accept`. No
-    /// gateway owns such a session. Different digests give different sessions.
+    /// Returns a session that no gateway owns. Such sessions mark the internal commands of leaders
+    /// and learners, and the values that a person proposes by hand through `POST /accept`.
+    /// Different digests give different sessions.
     #[must_use]
     pub fn by_hand(digest: u128) -> Self {
         Self(uuid::Builder::from_custom_bytes(digest.to_be_bytes()).into_uuid()).life()
     }
 
-    /// Whether this session belongs to a value proposed by hand, not to a gateway.
+    /// Whether no gateway owns this session. It then marks an internal command, or a value proposed
+    /// by hand.
     #[must_use]
     pub fn is_by_hand(self) -> bool {
         self.0.get_version() == Some(uuid::Version::Custom)
     }
 
-    /// Returns the first session that this session's gateway opened after its start. Callers always
-    /// see that first session in request ids, even after the gateway has replaced it.
+    /// Returns the first session of the same run of the gateway, by clearing the session counter.
+    /// Callers always see that first session in request ids, even after the gateway has replaced
+    /// it.
     #[must_use]
     pub fn life(self) -> Self {
         Self(Uuid::from_u128(self.0.as_u128() & !SESSION_COUNTER_BITS))
@@ -75,8 +79,9 @@ impl SessionId {
         Self(Uuid::from_u128(self.0.as_u128() + 1))
     }
 
-    /// Returns a command id that no real command has. A proposer sends it in an `Abandoned` message
-    /// that is meant for this session's gateway as a whole, rather than for one of its commands.
+    /// Returns a placeholder command id in this session, which no real command has. A proposer puts
+    /// it into an `Abandoned` message that concerns the gateway as a whole, and none of its
+    /// commands.
     pub(crate) fn probe(self) -> CommandId {
         CommandId { session: self.life(), sequence: Sequence(u64::MAX) }
     }
@@ -159,9 +164,9 @@ pub enum Operation {
     Open,
     /// Appends values at consecutive indices: all of them or none.
     Write {
-        /// Learners apply at most one write with the same key.
+        /// The idempotency key. Learners apply at most one write with the same key.
         key: Option<IdempotencyKey>,
-        /// Each value is a JSON text.
+        /// The values to append. Each is a JSON text.
         values: Vec<Bytes>,
     },
     /// Settles the outcome of `target`: either it was applied before this command, or it never will
@@ -170,9 +175,9 @@ pub enum Operation {
         /// The command whose outcome is unknown. It may belong to another session.
         target: CommandId,
     },
-    /// Puts a format version in force. The leader proposes it when all nodes can read that version.
+    /// Activates a format version. The leader proposes this when all nodes can read that version.
     RaiseFormat {
-        /// The version to put in force.
+        /// The version to activate.
         version: FormatVersion,
     },
     /// Ends the epoch, and begins the next one. See [`Batch::seal`].
@@ -180,26 +185,30 @@ pub enum Operation {
         /// The next epoch.
         epoch: Epoch,
     },
-    /// Skips all unused indices of the list before `to`. Only `paxosd restore` writes this.
+    /// Skips all unused indices before `to` in the list of values. Only `paxosd restore` writes
+    /// this.
     Skip {
         /// The index of the next value.
         to: Index,
     },
-    /// Reads or changes the key-value store. The store has its own revisions, and uses no index of
-    /// the list.
+    /// Reads or changes the key-value store. The store has its own revisions, and is separate from
+    /// the list of values.
     Keys {
         /// The encoded request.
         request: Bytes,
     },
-    /// Records in the log that a configuration file was applied which changes no member. A file
-    /// that does change members is recorded by [`Operation::Seal`] instead.
+    /// Records in the log that an edit of the configuration file was applied. This is only for
+    /// edits that leave the voting members unchanged. Other edits are recorded by
+    /// [`Operation::Seal`].
     RecordFile {
-        /// Learners ignore the record unless its number follows that of the log's last record.
+        /// The record of the applied file. Learners ignore it unless its number is the next after
+        /// the last such record.
         record: FileRecord,
     },
-    /// A write or a key-value request that is applied only if its caller's pass is still valid.
+    /// A write or a key-value request, together with the proof (pass) that a node has checked its
+    /// caller's permissions. It is applied only if that pass is still valid.
     WithPass {
-        /// The pass under which the gateway authorized the caller.
+        /// Identifies the permissions under which the gateway authorized the caller.
         pass: Pass,
         /// [`Operation::Write`] or [`Operation::Keys`].
         operation: Box<Operation>,
@@ -215,10 +224,11 @@ pub enum Operation {
 #[non_exhaustive]
 #[doc(alias = "auth context")]
 pub enum Pass {
-    /// The caller is in the token file, or is a node. This pass is valid whatever the user table
-    /// says.
+    /// The caller is listed in the token file, or is a node. No change of the user table revokes
+    /// this pass.
     File,
-    /// The caller is the user that has this pass number in the user table. The number is never 0.
+    /// The caller is a user of the user table. The number changes whenever that user may have lost
+    /// a permission, and is never 0.
     User(u64),
 }
 
@@ -227,8 +237,8 @@ pub enum Pass {
 pub struct Command {
     /// The command's id, which is the same in every retry.
     pub id: CommandId,
-    /// The lowest sequence of this session that still has no known outcome. Learners may forget the
-    /// outcomes below it.
+    /// The lowest sequence number in this session whose outcome the sender does not know yet.
+    /// Learners may forget the outcomes below it.
     pub lowest_open: Sequence,
     /// The node that receives the outcome.
     pub origin: NodeId,
@@ -237,7 +247,8 @@ pub struct Command {
 }
 
 impl Operation {
-    /// Wraps the operation in [`Operation::WithPass`], unless `pass` is `None`.
+    /// Attaches `pass`, the proof of the caller's permissions, by wrapping the operation in
+    /// [`Operation::WithPass`]. Does nothing if `pass` is `None`.
     #[must_use]
     pub fn with_pass(self, pass: Option<Pass>) -> Self {
         match pass {
@@ -246,7 +257,8 @@ impl Operation {
         }
     }
 
-    /// Undoes [`Operation::with_pass`]: returns the pass, if there is one, and the inner operation.
+    /// Undoes [`Operation::with_pass`]: returns the proof of the caller's permissions, if there is
+    /// one, and the inner operation.
     #[must_use]
     pub fn split(self) -> (Option<Pass>, Self) {
         if let Self::WithPass { pass, operation } = self {
@@ -344,7 +356,7 @@ impl Batch {
         self.is_noop()
     }
 
-    /// The digest that votes for this batch contain.
+    /// Returns the digest of the batch. Votes contain it in place of the batch.
     #[must_use]
     pub fn digest(&self) -> BatchDigest {
         BatchDigest(xxh3_64(&self.0))

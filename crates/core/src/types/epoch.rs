@@ -17,15 +17,16 @@ use super::{
     AcceptorId, Ballot, FormatVersion, LearnerId, Listing, Quorum, QuorumError, Slot, StorageId,
 };
 
-/// The voting members of the cluster. Gossip cannot change them.
+/// The voting members of the cluster, which are fixed until a command in the log begins the next
+/// epoch. Gossip cannot change them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Epoch {
     /// The cluster's name, as configured.
     pub cluster: String,
     /// The voting acceptors, each with the id of its storage directory.
     pub acceptors: BTreeMap<AcceptorId, StorageId>,
-    /// The learners that count for trimming: acceptors delete only what a majority of them has on
-    /// disk.
+    /// The learners that acceptors rely on. An acceptor discards a vote only after a majority of
+    /// these learners has its slot on disk.
     pub learners: BTreeSet<LearnerId>,
     /// How long learners remember commands. It must be the same for all learners, or their states
     /// would differ.
@@ -43,21 +44,21 @@ pub struct Epoch {
 pub struct Succession {
     /// The number of the new epoch. The first epoch has number 1.
     pub number: u64,
-    /// The digest of the first epoch. In the first epoch of a restored cluster, the digest of what
-    /// was restored.
+    /// The digest of the cluster's first epoch. If this is the first epoch of a restored cluster,
+    /// it is the digest of the restored state instead.
     pub founded: EpochDigest,
-    /// The slot of the seal, which is the command that ended the old epoch, or else the last slot
-    /// that was restored. The new epoch begins with the next slot.
+    /// The last slot before the new epoch. It holds the command that ended the old epoch (the
+    /// seal). In a restored cluster's first epoch, it is the last restored slot.
     pub seal: Slot,
-    /// The ballot at which the slot `seal` was first proposed.
+    /// The ballot at which the command that ended the old epoch was first proposed.
     pub ballot: Ballot,
-    /// The configuration file that caused the change of epoch. `None` if an administrator's command
-    /// caused it.
+    /// The nodes in the configuration file, if an edit of that file caused the change of epoch.
+    /// `None` if an administrator's command caused it.
     pub file: Option<Listing>,
 }
 
 /// How long learners remember idempotency keys and sessions. Learners have different clocks, so the
-/// limits count delivered indices, not time.
+/// limits count applied writes, not time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
     /// Learners remember an idempotency key for this many indices after its use.
@@ -147,9 +148,9 @@ impl Epoch {
         self.succession.map_or(1, |it| it.number)
     }
 
-    /// Returns the first epoch of a restored cluster without its members, which is all that a
-    /// restored learner has until the cluster is formed. `restored` is the digest of the learner's
-    /// state after the slot `seal`.
+    /// Returns the first epoch of a restored cluster, still without members. A restored learner has
+    /// only this epoch until the cluster is formed. `seal` is the last restored slot, and
+    /// `restored` is the digest of the learner's state after it.
     #[must_use]
     pub fn restored(
         cluster: String,
@@ -204,7 +205,8 @@ impl Epoch {
         self.succession.map_or(Slot::ZERO, |it| it.seal)
     }
 
-    /// Returns the configuration file that caused the change to this epoch, if a file caused it.
+    /// Returns the nodes in the configuration file, if an edit of that file caused the change to
+    /// this epoch.
     #[must_use]
     pub const fn file(&self) -> Option<Listing> {
         if let Some(succession) = self.succession { succession.file } else { None }
@@ -236,7 +238,7 @@ impl Epoch {
         Ok(Quorum::majority(self.acceptors.keys().copied().collect())?)
     }
 
-    /// How many learners must have a slot on disk before acceptors may trim it.
+    /// How many learners must have a slot on disk before acceptors may discard their votes for it.
     #[must_use]
     pub fn learner_majority(&self) -> usize {
         self.learners.len() / 2 + 1

@@ -34,50 +34,58 @@ impl FormatVersion {
     /// The version in which messages to and from the leader can go through a relay.
     pub const DETOURS: Self = Self(7);
 
-    /// The version in which the log sets the size of the store, and expires its history.
+    /// The version in which commands in the log set the size limit of the key-value store, and
+    /// expire its old revisions.
     pub const QUOTAS: Self = Self(7);
 
-    /// The version in which a request can be limited to the keys of its caller.
+    /// The version in which a request can be limited to the key prefixes that its caller may
+    /// access.
     pub const SCOPES: Self = Self(7);
 
-    /// The version in which learners push watch events to client nodes, and decline long lookups
-    /// that arrive over the links between nodes.
+    /// The version in which learners push watch events to client nodes. From this version on, a
+    /// learner also declines a slow read that arrives over a link between nodes.
     pub const HUBS: Self = Self(7);
 
-    /// The version in which old values of the list move into value files.
+    /// The version in which a learner moves old appended values out of its log into separate value
+    /// files.
     pub const VOLUMES: Self = Self(7);
 
-    /// The version in which journals have a salt, and learners repair each other's damaged files.
+    /// The version in which a journal marks its frames with a random number (salt), and learners
+    /// repair each other's damaged files.
     pub const REPAIRS: Self = Self(8);
 
-    /// The version in which the log records the configuration file.
+    /// The version in which the log records which configuration file was last applied.
     pub const RECORDS: Self = Self(8);
 
-    /// The version in which the log stores users, and requests carry their caller's pass.
+    /// The version in which the log stores users. Requests then carry a pass, which proves that a
+    /// node has checked the caller's permissions.
     pub const USERS: Self = Self(8);
 
-    /// The version in which a transaction can have limits of its own.
+    /// The version in which a transaction can carry size limits of its own.
     pub const LARGE_TXNS: Self = Self(8);
 
-    /// The version in which a new store gets a cluster id of its own.
+    /// The version in which a new store derives its cluster id from the first epoch, and not from
+    /// the cluster's name.
     pub const OWN_IDS: Self = Self(8);
 
     /// The version in which using a login token can extend its lifetime.
     pub const PROLONGED_LOGINS: Self = Self(9);
 
-    /// The version in which an epoch can have a table of machines.
+    /// The version in which an epoch can list the cluster's machines with their addresses.
     pub const MACHINES: Self = Self(9);
 
-    /// The version in which a transaction can append to the list, and have an idempotency key.
+    /// The version in which a transaction can append to the list of values, and have an idempotency
+    /// key.
     pub const TXN_EXTRAS: Self = Self(9);
 
-    /// The version in which the table of machines keeps the old address of a machine that moves.
+    /// The version in which an epoch keeps a machine's old address while that machine moves to a
+    /// new one.
     pub const OPEN_MOVES: Self = Self(10);
 
-    /// The version in which the log counts its leaders.
+    /// The version in which the log counts leader changes, which etcd's clients see as `raft_term`.
     pub const TERMS: Self = Self(10);
 
-    /// The version in which values of the list can have names, and carry the leader's timestamp.
+    /// The version in which appended values can have names, and carry the leader's timestamp.
     pub const EVENTS: Self = Self(10);
 
     /// The version in which a user can have two tokens during a token rotation.

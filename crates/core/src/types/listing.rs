@@ -19,11 +19,11 @@ pub struct Listing([u8; Self::BYTES]);
 #[non_exhaustive]
 pub struct FileRecord {
     /// The digest of the cluster's first epoch. After a restore, the log still has the record of
-    /// the old cluster, which this field reveals.
+    /// the old cluster, which is recognized by its different digest.
     pub founded: EpochDigest,
-    /// The position among the records of the log: 1, 2, 3, …
+    /// The serial number of this record: 1, 2, 3, …
     pub number: u64,
-    /// The nodes that the file lists.
+    /// The nodes that the configuration file lists.
     pub listing: Listing,
 }
 
@@ -94,8 +94,8 @@ impl fmt::Debug for Listing {
 }
 
 impl FileRecord {
-    /// Returns the record for `listing` that follows the record `last`, in the cluster whose first
-    /// epoch has the digest `founded`.
+    /// Returns the record that follows `last`, for a configuration file with the nodes in
+    /// `listing`. `founded` is the digest of the cluster's first epoch.
     #[must_use]
     pub fn after(last: Option<Self>, founded: EpochDigest, listing: Listing) -> Self {
         Self { founded, number: last.map_or(1, |last| last.number.wrapping_add(1)), listing }

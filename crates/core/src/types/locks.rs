@@ -1,4 +1,4 @@
-//! The mutex and the read-write lock of the layers above the core.
+//! The mutex and the read-write lock that the crates above `paxosd-core` use.
 //!
 //! Both ignore poisoning: a panic stops the process, and the other threads must still be able to
 //! finish. The locks of `parking_lot` have no poisoning either, but exported types that contain

@@ -2,8 +2,7 @@
 //!
 //! A *machine* runs four nodes: a proposer, an acceptor, a learner and a client node. A machine is
 //! added either by a line in the configuration file, or by a membership *call* such as etcd's
-//! `MemberAdd`. Each call produces a new table, and a seal puts that table into the next epoch (ADR
-//! 0061).
+//! `MemberAdd`. Each call produces a new table, which takes effect with the next epoch (ADR 0061).
 
 use std::fmt;
 use std::ops::{Deref, RangeInclusive};
@@ -19,26 +18,28 @@ use super::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId};
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealedTable(Arc<(Bytes, Table)>);
 
-/// The machines of a cluster. Quorums still come from [`Epoch::acceptors`].
+/// The machines of a cluster, with their addresses. This table does not decide who votes: quorums
+/// come from [`Epoch::acceptors`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {
     /// The machines, the oldest first.
     pub entries: Vec<Entry>,
     /// The machines that the last change removed.
     pub removed: Vec<Entry>,
-    /// The node ids for new machines, the longest unused first.
+    /// The unused node ids, in groups of four for one new machine each. The group that has been
+    /// unused longest comes first.
     pub free: Vec<[NodeId; 4]>,
     /// The highest number that a machine has had.
     pub last_number: u64,
-    /// The range of machine numbers that membership calls have assigned. A configuration file
-    /// cannot add a machine with one of these numbers.
+    /// The range of machine numbers that API calls such as `MemberAdd` have assigned. A
+    /// configuration file cannot add a machine with one of these numbers.
     pub called: Option<RangeInclusive<u64>>,
-    /// A fingerprint of the key that the nodes share, if a party outside the cluster may have that
-    /// key.
+    /// Set if the nodes' shared authentication key may be known outside the cluster. Holds a
+    /// fingerprint of that key.
     pub exposed_key: Option<u32>,
 }
 
-/// A machine in the table.
+/// One machine in the table of machines, with the state of its membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The machine's member id in etcd's API.
@@ -52,13 +53,13 @@ pub struct Entry {
     pub is_automatic: bool,
     /// The numbers of the machines that are removed when this machine becomes a voter.
     pub replaces: Vec<u64>,
-    /// The machine's old address, kept until the machine has responded at the address that a
-    /// membership call gave it. Set only from format version 10 on.
+    /// The machine's old address, after `MemberUpdate` has given it a new one. It is kept until the
+    /// machine has responded at the new address. Set only from format version 10 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<PeerAddress>,
 }
 
-/// What a line of a configuration file says about a machine.
+/// A machine's names, node ids and ports, as one line of a configuration file gives them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     /// Identifies the machine, also in certificates.
@@ -77,7 +78,7 @@ pub struct Machine {
     pub monitor_port: Option<u16>,
 }
 
-/// The peer port of a machine.
+/// The host and port at which other machines reach a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerAddress {
     /// A DNS name or an IP address.
@@ -127,8 +128,9 @@ impl fmt::Debug for SealedTable {
 }
 
 impl Table {
-    /// Builds the table for the machines of a configuration file. The `groups` of node ids that no
-    /// machine uses become the free list, in order, starting after the group of the newest machine.
+    /// Builds the table for the machines of a configuration file. `groups` has all possible groups
+    /// of node ids. The unused ones become the free list, in order, starting after the group of the
+    /// newest machine.
     #[must_use]
     pub fn of_file(file: &[Machine], mut groups: Vec<[NodeId; 4]>) -> Self {
         let newest = file.iter().max_by_key(|it| it.number);
@@ -167,8 +169,8 @@ impl Table {
         self.entries.iter().rfind(|entry| entry.machine.address.is(address))
     }
 
-    /// Whether the machine `number` has been removed. A number above all that were ever used
-    /// belongs to a new machine of a configuration file, and does not count as removed.
+    /// Whether the machine with this `number` has been removed. A number above `last_number` does
+    /// not count as removed: it belongs to a machine that is new in a configuration file.
     #[must_use]
     pub fn has_removed(&self, number: u64) -> bool {
         number <= self.last_number && self.numbered(number).is_none()
@@ -215,8 +217,8 @@ impl Entry {
         }
     }
 
-    /// Whether the machine has no vote, and waits for a membership call to promote it. etcd calls
-    /// such a member a learner.
+    /// Whether the machine has no vote, and waits for an operator to promote it. etcd calls such a
+    /// member a learner, which is unrelated to the Paxos role.
     #[must_use]
     pub fn is_learner_in(&self, epoch: &Epoch) -> bool {
         !self.is_automatic && !self.machine.votes_in(epoch)
@@ -290,7 +292,8 @@ impl MemberId {
         Self(bits >> 1 | 1 << 60)
     }
 
-    /// Whether a membership call, and not a configuration file, added the machine with this id.
+    /// Whether an API call such as `MemberAdd`, and not a configuration file, added the machine
+    /// with this id.
     #[must_use]
     pub fn is_from_call(self) -> bool {
         NodeId::new(self.0).is_err()

@@ -57,7 +57,7 @@ macro_rules! typed_id {
         pub struct $type(pub NodeId);
 
         impl $type {
-            /// The node with this role.
+            /// Returns the plain node id, without the role.
             #[must_use]
             pub const fn node(self) -> NodeId {
                 self.0

@@ -1,4 +1,4 @@
-//! The planted bugs as version 0.4.0 exported them.
+//! The deliberate bugs that test the simulator, as version 0.4.0 exported them.
 //!
 //! That version's [`Bug`] is an exhaustive enum, so a new variant would break a `match` in a user's
 //! code. This list is therefore frozen, and nothing in paxosd uses it. New bugs go into the module
@@ -8,7 +8,8 @@ use super::planted as current;
 
 macro_rules! released_bugs {
     ($($bug:ident,)+) => {
-        /// One of the bugs that `cargo museum` could plant in version 0.4.0.
+        /// One of the deliberate bugs that `cargo museum` could enable in version 0.4.0, to check
+        /// that the simulator detects it.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Bug {
             $(#[doc = "See [`Bug::what`]."] $bug,)+
@@ -18,7 +19,7 @@ macro_rules! released_bugs {
             /// All variants, in the order of their declaration.
             pub const ALL: &[Self] = &[$(Self::$bug,)+];
 
-            /// Returns the same bug in the list that the core and the simulator use.
+            /// Converts to the same bug in the current enum, which the core and the simulator use.
             pub(super) const fn to_current(self) -> current::Bug {
                 match self {
                     $(Self::$bug => current::Bug::$bug,)+

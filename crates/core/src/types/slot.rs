@@ -7,7 +7,8 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Slot(u64);
 
-/// A position in the list of delivered values: 1, 2, 3, … without a gap. 0 means "none yet".
+/// A position in the list of delivered values: 1, 2, 3, … Only a restore skips indices. 0 means
+/// "none yet".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(u64);
 

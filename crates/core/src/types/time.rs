@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// Nanoseconds since the start of a monotonic clock.
 ///
-/// Only `node` reads a real clock and passes the time to the core as `now`. Addition saturates, so
-/// a deadline of "never" is just very late.
+/// The core never reads a clock: the crate `paxosd-node` passes it the time as `now`. Addition
+/// saturates, so a deadline of "never" is just very late.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(u64);
 

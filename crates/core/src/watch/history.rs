@@ -1,4 +1,4 @@
-//! The source from which a hub reads when a watch catches up: the history of a store, or a copy of
+//! The source of past events for a watch that is catching up: the history of a store, or a copy of
 //! its most recent part.
 
 use std::collections::VecDeque;
@@ -40,14 +40,16 @@ impl History for Store {
     }
 }
 
-/// A copy of the most recent changes of a learner whose binary is too old to have a hub. With the
-/// copy, a client node can run the hub itself.
+/// A client node's copy of a learner's most recent changes. It is used if the learner's binary is
+/// too old to serve watches, so that the client node can serve them itself.
 #[derive(Debug)]
 pub struct Mirror {
-    /// The mirror has every change from this revision through `revision`.
+    /// This copy has every change from this revision through `revision`.
     first_revision: Revision,
+    /// The newest revision that this copy covers.
     revision: Revision,
     revisions: VecDeque<RevisionEvents>,
+    /// The total size of the events in `revisions`.
     bytes: usize,
     bytes_max: usize,
 }
@@ -57,6 +59,7 @@ pub struct Mirror {
 struct RevisionEvents {
     revision: Revision,
     entries: Vec<Entry>,
+    /// For each of the `entries`, the previous version of its key, if there is one.
     previous: Vec<Option<Entry>>,
 }
 
@@ -96,8 +99,8 @@ impl Mirror {
         added
     }
 
-    /// Prepends the revisions of `earlier` that precede this mirror's. Does nothing if that would
-    /// leave a gap.
+    /// Prepends the revisions of `earlier` that precede those in this copy. Does nothing if that
+    /// would leave a gap.
     pub fn prepend(&mut self, earlier: Self) {
         if earlier.revision.next() < self.first_revision {
             return;

@@ -1,10 +1,11 @@
-//! The messages of the channel between a client node and a hub.
+//! The messages between a client node and the *hub*, the part of a learner that serves watches.
 
 use super::Piece;
 use crate::kv::{Event, Watch};
 use crate::types::Revision;
 
-/// Identifies a channel. Each end numbers its channels itself, and never reuses a number.
+/// Identifies a channel, which is the connection for watches between a client node and a learner.
+/// Each end numbers its channels itself, and never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChannelId(pub u64);
 
@@ -21,10 +22,10 @@ pub struct WatchId {
     pub number: u64,
 }
 
-/// What a client node sends to a hub.
+/// What a client node sends to the learner that serves its watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToHub {
-    /// Creates a watch. The hub replies to the `Create` messages of one stream in order.
+    /// Creates a watch. The learner replies to the `Create` messages of one stream in order.
     Create {
         /// The watch.
         id: WatchId,
@@ -38,9 +39,10 @@ pub enum ToHub {
     Cancel(WatchId),
     /// Ends a stream with all its watches.
     Close(StreamId),
-    /// Grants the stream this many more bytes of credit.
+    /// Flow control: allows the learner to send this many more bytes on the stream.
     Credit(StreamId, u64),
-    /// Asks the hub to return up to this many bytes of the stream's unused credit.
+    /// Asks the learner to give up at most this many of the bytes that it may still send on the
+    /// stream.
     Reclaim(StreamId, u64),
     /// Requests a [`FromHub::Progress`] as soon as the stream has reached at least this revision.
     /// Replaces an earlier request.
@@ -61,26 +63,27 @@ impl ToHub {
     }
 }
 
-/// What a hub sends to a client node.
+/// What a learner sends to a client node whose watches it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromHub {
     /// A quorum has confirmed that the learner is up to date. Also implies [`FromHub::Announced`]
     /// for this revision.
     Confirmed(Revision),
-    /// The hub has sent all events up to and including this revision, for the watches that are not
-    /// catching up.
+    /// The learner has sent all events up to and including this revision, except to the watches
+    /// that are catching up.
     Announced(Revision),
-    /// The hub created the watch while it was at this revision. The watch is not current yet.
+    /// The learner has created the watch while it was at this revision. The watch has not caught up
+    /// yet.
     Created(WatchId, Revision),
     /// The watch has caught up, and continues at this revision.
     Current(WatchId, Revision),
-    /// The watch is not current any more. It will catch up from this revision.
+    /// The watch has fallen behind. It will catch up from the history, beginning at this revision.
     Behind(WatchId, Revision),
-    /// The watch has ended, because the history does not go back to its position.
+    /// The watch has ended, because the revisions that it still needs have been compacted.
     Compacted {
         /// The watch.
         id: WatchId,
-        /// The hub's revision.
+        /// The learner's current revision.
         revision: Revision,
         /// The first revision that can be watched.
         oldest: Revision,
@@ -90,20 +93,20 @@ pub enum FromHub {
     Events {
         /// The events, each once, in the order in which they happened.
         matches: Vec<Match>,
-        /// The credit that the events have used, for each stream.
+        /// For each stream, how many bytes the events have used of its flow-control allowance.
         charges: Vec<Charge>,
     },
-    /// The next piece of a revision that exceeded the credit.
+    /// The next piece of a revision that flow control did not allow to be sent at once.
     Piece {
         /// The watch.
         id: WatchId,
         /// The piece.
         piece: Piece,
-        /// The credit that the piece has used, in bytes.
+        /// How many bytes the piece has used of the stream's flow-control allowance.
         charge: u64,
     },
-    /// The hub has given back this many bytes of the stream's credit, in reply to
-    /// [`ToHub::Reclaim`].
+    /// In reply to [`ToHub::Reclaim`], the learner has given up this many of the bytes that it was
+    /// allowed to send on the stream.
     Returned(StreamId, u64),
     /// All events of the stream through this revision were sent. Also implies
     /// [`FromHub::Announced`] for this revision.
@@ -113,18 +116,18 @@ pub enum FromHub {
 /// An event with the watches that it matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Match {
-    /// The event. It has the previous version if one of the watches wants it.
+    /// The event. It includes the key's previous version if one of the watches wants that.
     pub event: Event,
     /// The watches.
     pub watches: Vec<WatchId>,
 }
 
-/// Credit that a stream has used. An event is charged once for each watch, because each watch gets
-/// its own encoded copy.
+/// The bytes that a stream has used of its flow-control allowance (credit). An event is charged
+/// once for each watch, because each watch gets its own encoded copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Charge {
     /// The stream.
     pub stream: StreamId,
-    /// The amount of credit, in bytes.
+    /// The number of bytes used.
     pub bytes: u64,
 }

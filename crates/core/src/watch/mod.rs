@@ -6,8 +6,8 @@
 //!
 //! Each learner has one [`Hub`], and each client node has one [`Client`]. The client multiplexes
 //! all its watches over one ordered *channel* to one hub. A *stream* is the connection of one
-//! caller, and has any number of watches. The *host* is the code that drives a hub or a client, and
-//! performs its I/O.
+//! caller, and has any number of watches. The *I/O layer* is the code that drives a hub or a
+//! client, and carries its messages.
 //!
 //! ```text
 //!  caller             Client                          Hub               learner
@@ -60,7 +60,7 @@ pub use self::message::{ChannelId, Charge, FromHub, Match, StreamId, ToHub, Watc
 pub use self::piece::{Assembler, Outline, Piece};
 pub use self::settings::Settings;
 
-/// Converts a length to the `u64` in which credit is counted.
+/// Converts a length to the `u64` in which flow control counts bytes.
 fn length_as_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

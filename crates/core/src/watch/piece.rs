@@ -1,4 +1,4 @@
-//! The pieces in which a large revision reaches one watch.
+//! The pieces in which a watch receives a revision that is too large to send at once.
 
 use bytes::Bytes;
 
@@ -6,7 +6,8 @@ use super::length_as_u64;
 use crate::kv::{Entry, Event};
 use crate::types::Revision;
 
-/// A piece of a revision. The first piece is `Begin`, and the last is `End`.
+/// A piece of a revision that is too large to send at once. The first piece is `Begin`, and the
+/// last is `End`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     /// The revision begins.
@@ -21,8 +22,8 @@ pub enum Piece {
     Events(Vec<Event>),
     /// The header of an event that is larger than a piece. Its values follow in `Value` pieces.
     Outline(Outline),
-    /// The next bytes of the outlined event: first of its value, then of its previous value. No
-    /// piece has bytes of both.
+    /// The next bytes of the event that the last `Outline` began: first of its value, then of its
+    /// previous value. No piece has bytes of both.
     Value(Bytes),
     /// The revision is complete.
     End,
@@ -55,7 +56,7 @@ impl Piece {
 }
 
 impl Outline {
-    /// The outline of an event.
+    /// Returns the event without its values, together with their lengths.
     #[must_use]
     pub fn of(Event { entry, previous }: &Event) -> Self {
         let without_values = Event {
@@ -71,9 +72,11 @@ impl Outline {
     }
 }
 
-/// Turns pieces back into events, for callers that cannot use a part of a value.
+/// Reassembles the pieces of a large revision into whole events, for callers that cannot use a part
+/// of a value.
 #[derive(Debug, Default)]
 pub struct Assembler {
+    /// The event whose values are still arriving.
     outline: Option<Outline>,
     received_value_bytes: Vec<u8>,
 }
@@ -90,7 +93,7 @@ impl Assembler {
         self.take_completed_event().into_iter().collect()
     }
 
-    /// Returns the outlined event once all bytes of its values have arrived.
+    /// Returns the event in `outline` with its values, once all their bytes have arrived.
     fn take_completed_event(&mut self) -> Option<Event> {
         let received_bytes = length_as_u64(self.received_value_bytes.len());
         let Outline { event, value_len, .. } = self.outline.take_if(|outline| {

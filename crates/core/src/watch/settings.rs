@@ -4,41 +4,50 @@ use std::time::Duration;
 
 use crate::kv::Event;
 
-/// The limits and timeouts of watches. Both ends of a channel need the same `piece_bytes`.
+/// The limits and timeouts of watches. A client node and the learner that serves it need the same
+/// `piece_bytes`.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// The maximum size of a piece, in bytes. A stream with less credit than this has to wait.
+    /// The maximum size of the pieces into which a large revision is split, in bytes. A stream
+    /// waits for the next piece until flow control allows this many bytes.
     pub piece_bytes: u64,
-    /// The base credit of each stream, in bytes. It must be at least two pieces.
+    /// How many bytes each stream may have in flight or unread without borrowing. This must be at
+    /// least twice `piece_bytes`.
     pub credit_bytes: u64,
-    /// The maximum credit that one stream may borrow from the budget, in bytes.
+    /// How many bytes one stream may borrow from `budget_bytes`, in addition to `credit_bytes`.
     pub borrowed_bytes_max: u64,
-    /// The budget: the credit that all streams of a client node may borrow together, in bytes.
+    /// How many bytes all streams of a client node may borrow together, to have more in flight.
     pub budget_bytes: u64,
-    /// How many changes of the history a hub reads in one flush. If more watches than this are
-    /// catching up, the hub reads as many changes as there are such watches.
+    /// How many past changes a learner reads in one flush for the watches that are catching up. If
+    /// there are more such watches than this, it reads as many changes as there are watches.
     pub page_changes: usize,
-    /// How many watches a client asks the hub to create before it waits for replies.
+    /// How many watches a client node asks the learner to create before it waits for replies.
     pub batch_watches: usize,
-    /// How often a hub confirms with a quorum, and a client checks its streams.
+    /// How often a learner confirms with a quorum that it is up to date, and how often a client
+    /// node checks its streams.
     pub heartbeat: Duration,
-    /// After this time without a confirmation, a client looks for another hub.
+    /// If a learner has not confirmed for this long that it is up to date, a client node looks for
+    /// another learner.
     pub failover_timeout: Duration,
-    /// When a client has searched for a hub for this long, it ends the streams that require a
-    /// leader.
+    /// When a client node has searched for an up-to-date learner for this long, it ends the streams
+    /// that require a leader.
     pub leader_timeout: Duration,
-    /// A stream is stalled if its caller reads nothing for this time in the middle of a revision.
+    /// A stream counts as stalled if its caller reads nothing for this long in the middle of a
+    /// large revision.
     pub stall_timeout: Duration,
-    /// The maximum bytes of unfinished revisions that a hub holds for all stalled streams of one
-    /// client node. The client ends the stalled streams that exceed this.
+    /// The most bytes of partly sent revisions that a learner keeps for one client node's stalled
+    /// streams, whose callers have stopped reading. The client node ends the stalled streams that
+    /// exceed this.
     pub held_bytes_max: u64,
-    /// The length of an event in a gRPC message. Such a message begins with its length, so the hub
-    /// adds these up for [`Piece::Begin`](super::Piece::Begin).
+    /// Computes the length of an event in a gRPC message. Such a message begins with its length, so
+    /// the learner sends the total for a large revision in advance, in
+    /// [`Piece::Begin`](super::Piece::Begin).
     pub encoded_len: fn(&Event) -> usize,
 }
 
 impl Settings {
-    /// The settings for a daemon that encodes events with these lengths.
+    /// Returns the settings that paxosd runs with. `encoded_len` computes the length of an event in
+    /// a gRPC message.
     #[must_use]
     pub const fn new(encoded_len: fn(&Event) -> usize) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Reports the state of a proposer to its host, for status pages and metrics.
+//! Reports the state of a proposer, for status pages and metrics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::types::{AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, M
 pub struct ProposerStatus {
     /// Whether this proposer is the leader.
     pub is_leader: bool,
-    /// Whether this leader has had a slot of its own chosen. From then on, no change of the members
-    /// that an earlier leader began can take effect.
+    /// Whether this leader has had a slot of its own chosen. If so, an earlier leader's unfinished
+    /// membership change can no longer take effect.
     pub is_settled: bool,
     /// Whether this proposer is trying to become the leader, in a pre-vote or in phase 1.
     pub in_election: bool,
@@ -22,7 +22,7 @@ pub struct ProposerStatus {
     pub leader: Option<Ballot>,
     /// The epoch, if known.
     pub epoch: Option<EpochId>,
-    /// The change of the members that is under way, or that was given up last.
+    /// The membership change that is under way, or else the last one that was abandoned.
     pub change: Option<ChangeStatus>,
     /// The highest round seen in any ballot.
     pub highest_round: u64,
@@ -34,7 +34,7 @@ pub struct ProposerStatus {
     pub queued: usize,
     /// The newest slot in flight.
     pub current: Option<Current>,
-    /// The format version in force, as far as learners have reported it.
+    /// The cluster's active format version, as far as learners have reported it.
     pub format: FormatVersion,
     /// Number of voting acceptors.
     pub acceptors: usize,
@@ -97,10 +97,10 @@ impl Proposer {
         self.shared.cluster.known_membership().map(Membership::epoch)
     }
 
-    /// Returns this proposer's configuration file, together with the version of the file that the
-    /// log last recorded. Returns `None` until the epoch is known and [`Proposer::set_file`] was
-    /// called. Also returns `None` once the epoch has a table of machines, which supersedes the
-    /// recorded file.
+    /// Returns the nodes in this proposer's configuration file, together with the log's record of
+    /// the file that was last applied. Returns `None` until the epoch is known and
+    /// [`Proposer::set_file`] was called. Also returns `None` once the epoch lists its machines
+    /// itself, which supersedes that record.
     #[must_use]
     pub fn file(&self) -> Option<KnownFile> {
         self.shared.known_file()
@@ -112,14 +112,16 @@ impl Proposer {
         self.shared.distance.round_trips(&self.shared.cluster)
     }
 
-    /// Returns the round trip of each acceptor's last probe, if it is new since the last call.
+    /// Returns the round-trip times that were measured since the last call, at most one for each
+    /// acceptor.
     #[doc(hidden)]
     pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
         self.shared.distance.take_probes()
     }
 
-    /// Returns whether every quorum contains a far acceptor. As a leader, this proposer then
-    /// overlaps its slots and lets every learner count the votes.
+    /// Returns whether every quorum contains an acceptor with a long round-trip time. As a leader,
+    /// this proposer then keeps more slots in flight, and lets every learner count the votes
+    /// itself.
     #[doc(hidden)]
     #[must_use]
     pub fn is_quorum_far(&self) -> bool {

@@ -28,15 +28,16 @@ use super::message::{
 use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Instant, NodeId, Role};
 
-// The released names of renamed items.
+// The former name, under which this type was released.
 #[doc(hidden)]
 pub use self::RelayRouter as Detours;
 
-/// A leader's route through a relay expires this many election timeouts after the last `Route`.
+/// A leader stops sending to a node through a relay this many election timeouts after the node's
+/// last `Route` message.
 const ROUTE_LIFETIME_ELECTION_TIMEOUTS: u32 = 3;
 
-/// While a long message is arriving, the search for a relay is postponed for at most this many
-/// election timeouts after the last heartbeat.
+/// While a long message is arriving, heartbeats may be stuck behind it. So the search for a relay
+/// is postponed, for at most this many election timeouts after the last heartbeat.
 const LONG_MESSAGE_WAIT_ELECTION_TIMEOUTS_MAX: u32 = 10;
 
 /// Messages to send over links, each with the node at the other end.
@@ -44,7 +45,7 @@ pub type Hops = Vec<(NodeId, Envelope)>;
 
 /// The relay logic of one node, which sits between the node's roles and its links.
 ///
-/// The host passes outgoing messages to [`RelayRouter::send`] and incoming ones to
+/// The I/O layer passes outgoing messages to [`RelayRouter::send`] and incoming ones to
 /// [`RelayRouter::receive`]; [`RelayRouter::concerns`] says which can be skipped. It reports
 /// changes of the links and the peers, calls [`RelayRouter::tick`] at [`RelayRouter::deadline`],
 /// and sends the resulting [`Hops`] directly over its links.
@@ -67,8 +68,8 @@ pub struct RelayRouter {
     leader_path: LeaderPath,
     /// When to look for a relay, or to check the relay in use.
     next_path_check_at: Instant,
-    /// The relays through which no heartbeat arrived. Their offers are ignored while other relays
-    /// offer.
+    /// The relays that were tried, and through which no heartbeat arrived. They are not tried again
+    /// while another node offers to relay.
     failed_relays: BTreeSet<NodeId>,
     /// On the leader, the nodes that it reaches through a relay: each with the relay, and when the
     /// route expires.
@@ -78,9 +79,10 @@ pub struct RelayRouter {
 /// How this node reaches the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeaderPath {
-    /// Over its own link.
+    /// The node uses its own link to the leader, without a relay.
     Direct,
-    /// The node has sent `Seek`, and waits for an offer.
+    /// The node has sent `Seek` to the possible relays, and waits for one of them to offer its
+    /// service.
     Seeking,
     /// The node has asked the leader to use this relay, and waits for a heartbeat through it.
     Trying(RelayedPath),
@@ -173,7 +175,8 @@ impl RelayRouter {
         self.send_relay_message(relay, ToRelay::Carry { to, envelope: Box::new(envelope) }, out);
     }
 
-    /// Handles a message from a link. Returns the message for a role of this node, if there is one.
+    /// Handles a message from another node. Returns the message that this node itself must process,
+    /// or `None` if it only concerned relaying.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -193,8 +196,9 @@ impl RelayRouter {
                 self.on_offer(now, RelayedPath { relay: from, leader }, out);
             }
             ToRelay::Route { node, leader } if leader == self.me => {
-                // Accept routes only while leading. When a leader steps down, some nodes notice the
-                // silence a moment before their relays do, and still request a route.
+                // Accept a node's request to be reached through a relay only while leading. When a
+                // leader steps down, some nodes notice the silence a moment before their relays do,
+                // and still send such a request.
                 if self.heartbeat_sent_at.is_some_and(|at| now.since(at) < self.timeout) {
                     self.routes.insert(
                         node,
@@ -244,7 +248,8 @@ impl RelayRouter {
                 return self.request_route(now, relayed, out);
             }
             LeaderPath::Direct | LeaderPath::Using(..) => {}
-            // No untried relay has made an offer, so all get another chance.
+            // No new node has offered to relay, so the relays that failed earlier get another
+            // chance.
             LeaderPath::Seeking => self.failed_relays.clear(),
             LeaderPath::Trying(relayed) => drop(self.failed_relays.insert(relayed.relay)),
         }
@@ -327,7 +332,8 @@ impl RelayRouter {
         }
     }
 
-    /// Takes the first offer from a relay that has not been tried yet.
+    /// Handles a node's offer to relay messages to the leader. Accepts it if this node is still
+    /// seeking a relay, and that relay has not failed before.
     fn on_offer(&mut self, now: Instant, relayed: RelayedPath, out: &mut Hops) {
         if self.leader_path == LeaderPath::Seeking && !self.failed_relays.contains(&relayed.relay) {
             self.leader_path = LeaderPath::Trying(relayed);

@@ -1,5 +1,6 @@
-//! Applies a transaction with *extras*: values to append to the list, a condition on the list's
-//! last index, and an idempotency key.
+//! Applies a transaction with *extras*, which are paxosd's extensions to etcd's transactions:
+//! values to append to the list of values, a condition on that list's last index, and an
+//! idempotency key.
 //!
 //! Extras let a caller store a change of state and its event together. So the transaction changes
 //! both the key-value store and the list, or neither.
@@ -29,8 +30,8 @@ impl StateMachine {
         u64::try_from(self.receipts.bytes()).unwrap_or(u64::MAX)
     }
 
-    /// Applies a transaction with extras, unless its idempotency key was used before. A refusal is
-    /// not recorded under the key, so a retry can succeed.
+    /// Applies a transaction with its `extras`, such as values to append, unless its idempotency
+    /// key was used before. A refusal is not recorded under the key, so a retry can succeed.
     pub(super) fn apply_with_extras(
         &mut self,
         command: CommandId,
@@ -78,7 +79,7 @@ impl StateMachine {
     }
 
     /// If the idempotency key of `request` was first used for a different transaction, returns the
-    /// receipt of that transaction.
+    /// remembered outcome of that transaction.
     pub(super) fn receipt_of_reused_key(&self, request: Option<&Request>) -> Option<RequestResult> {
         let Request::WithExtras(extras, _) = request? else { return None };
         let KeyReusedBy(first) = self.receipts.known_outcome(extras.once?)?.err()?;
@@ -86,15 +87,16 @@ impl StateMachine {
     }
 
     /// Returns the number of values that were appended by plain writes, and not by transactions.
-    /// Only these values count towards the expiry of sessions. The reason is the copy of the state
-    /// machine that answers lease renewals: it cannot evaluate transactions, but must evict the
-    /// same sessions.
+    /// Only these values count towards the expiry of sessions.
+    ///
+    /// Lease renewals are answered by a reduced copy of the state machine. That copy cannot
+    /// evaluate transactions, but must evict the same sessions as the original.
     pub(super) fn non_txn_value_count(&self) -> Index {
         Index::new(self.count() - self.txn_values)
     }
 
-    /// Runs `txn` on the store. If the condition on the list's last index fails, runs only its
-    /// `else` branch.
+    /// Runs `txn` on the store. If `extras` expects another last index than the list of values has,
+    /// runs only the transaction's `else` branch.
     fn run_txn(
         &mut self,
         extras: &Extras,
@@ -102,8 +104,9 @@ impl StateMachine {
         changes: &mut Vec<Changes>,
     ) -> Result<TxnResult, Refusal> {
         let index_matches = extras.last_index.is_none_or(|last| last == self.index());
-        // The copy of the state machine that only answers lease renewals does not know the last
-        // index. It always gets the whole transaction, so that it sees the leases of both branches.
+        // Lease renewals are answered by a reduced copy of the state machine, which does not know
+        // the last index. That copy always runs the whole transaction, so that it sees the leases
+        // of both branches.
         let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
             self.apply_to_store(txn, changes)?.of_branch(true)
         } else {

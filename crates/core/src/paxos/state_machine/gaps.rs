@@ -1,4 +1,4 @@
-//! The indices that never get a value.
+//! The indices in the list of values that never get a value.
 //!
 //! Callers may have seen indices that a backup does not contain. A cluster that is restored from it
 //! continues at a higher index, so that no index ever has two different values.
@@ -14,12 +14,13 @@ pub struct Gap {
     pub until: Index,
 }
 
-/// All gaps in a list, in ascending order. Most lists have none.
+/// All ranges of skipped indices in the list of values, in ascending order. Most clusters have
+/// none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Gaps(Vec<Gap>);
 
 impl Gaps {
-    /// The gaps of a snapshot. Returns `None` if they are not in order.
+    /// Restores the gaps from a snapshot. Returns `None` if they are not in order.
     pub(in crate::paxos) fn restore(gaps: impl IntoIterator<Item = Gap>) -> Option<Self> {
         let mut restored = Self::default();
         for gap in gaps {

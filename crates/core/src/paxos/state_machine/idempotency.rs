@@ -1,4 +1,4 @@
-//! The idempotency keys of writes to the list.
+//! The idempotency keys of writes to the list of values.
 //!
 //! A session recognizes only the retries of its own gateway. A caller that retries, perhaps through
 //! another node, creates a new command. With an idempotency key, that write is still applied once.
@@ -22,13 +22,16 @@ pub(in crate::paxos) struct IdempotencyKeyUse {
 /// The idempotency keys of the most recent writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct IdempotencyKeys {
+    /// The first write that used each key.
     used: BTreeMap<IdempotencyKey, IdempotencyKeyUse>,
-    /// The keys in the order of their use, each with the number of values in the list at that time.
+    /// The idempotency keys in the order of their use, each with the number of stored values at
+    /// that time.
     keys_by_age: VecDeque<(Index, IdempotencyKey)>,
 }
 
 impl IdempotencyKeys {
-    /// Returns the keys, oldest first, each with the number of values in the list at its use.
+    /// Returns the idempotency keys, oldest first. Each comes with its first write, and with the
+    /// number of stored values at that time.
     pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &IdempotencyKeyUse, Index)> {
         self.keys_by_age
             .iter()
@@ -49,15 +52,15 @@ impl IdempotencyKeys {
         Some(Outcome::KeyReused)
     }
 
-    /// Records the first use of `key`. `values` is the number of values in the list after that
-    /// write.
+    /// Records the first use of the idempotency `key`. `values` is the number of stored values
+    /// after that write.
     pub(super) fn insert(&mut self, key: IdempotencyKey, used: IdempotencyKeyUse, values: Index) {
         self.used.insert(key, used);
         self.keys_by_age.push_back((values, key));
     }
 
-    /// Forgets the keys that were used at least `idempotency_window` values ago. `values` is the
-    /// current number of values.
+    /// Forgets each idempotency key after which at least `idempotency_window` values were appended.
+    /// `values` is the current number of values.
     pub(super) fn evict(&mut self, values: Index, limits: LogLimits) {
         while let Some(&(at, key)) = self.keys_by_age.front() {
             if values.beyond(at) < limits.idempotency_window {

@@ -14,63 +14,68 @@ use crate::types::{
     SessionId, Slot,
 };
 
-/// How many revisions a jump skips for each elapsed millisecond. Few clusters sustain that many
-/// writes, and revisions stay below [`Jump::SHORT_END`] until the year 2083.
+/// How many revisions a restored cluster skips for each elapsed millisecond. Few clusters sustain
+/// that many writes, so no revision is reused. At this rate, revisions stay below
+/// [`Jump::SHORT_END`] until the year 2083.
 const REVISIONS_PER_MS: u64 = 50;
 
-/// The rate for a cluster whose revision is already at [`Jump::SHORT_END`] or above. The third
-/// release of paxosd always uses this rate, and a new jump must exceed any jump that it has made
-/// from the same backup.
+/// How many revisions a restored cluster skips for each elapsed millisecond, if its revision is
+/// already at [`Jump::SHORT_END`] or above. The third release of paxosd always uses this rate. A
+/// new restore must reach a higher revision than that release did from the same backup.
 const REVISIONS_PER_MS_ABOVE_SHORT_END: u64 = 1_000;
 
-/// The start of the year 2020, in milliseconds since 1970. The first jump covers the time since
-/// then, and each later jump the time since the previous one. So no millisecond is counted twice.
+/// The start of the year 2020, in milliseconds since 1970. The first restore skips revisions for
+/// the time since then, and each later restore for the time since the previous one. So no
+/// millisecond is counted twice.
 const PLAUSIBLE_CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 
-/// The start of the year 2160. A later clock reading is treated as wrong, so that all jumps
-/// together stay below 2^52.
+/// The start of the year 2160. A later clock reading is treated as wrong, so that all restores
+/// together skip fewer than 2^52 revisions.
 const PLAUSIBLE_CLOCK_MS_MAX: u64 = 5_995_814_400_000;
 
-/// If the leader's clock is implausible, the jump uses an arbitrary elapsed time below this many
-/// milliseconds. The resulting revision differs from those of earlier restores, but need not be
-/// higher.
+/// A restored cluster skips revisions in proportion to the elapsed time. If the leader's clock is
+/// implausible, it uses an arbitrary time below this many milliseconds. The resulting revision
+/// differs from those of earlier restores, but need not be higher.
 const FALLBACK_ELAPSED_MS_MAX: u64 = 3_600_000;
 
-/// The source of the session id that marks a command as a jump ("jump" in ASCII). It differs from
-/// all format versions, from which other control commands derive their session ids.
+/// The seed ("jump" in ASCII) of the session id that marks the command which skips revisions after
+/// a restore. Other control commands use a format version as their seed, so this value differs from
+/// all format versions.
 const JUMP_SESSION_SEED: u128 = 0x6a75_6d70 << 96;
 
-/// The jump of the revisions that a restored cluster has yet to make.
+/// The forward jump of the store's revision with which a restored cluster begins, so that no
+/// revision is reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Jump {
-    /// The revision after the restore.
+    /// The store's revision after the restore, from which the jump starts.
     pub(super) from: Revision,
-    /// The time up to which earlier jumps have already skipped revisions, in milliseconds
+    /// The time up to which earlier restores have already skipped revisions, in milliseconds
     /// since 1970. This jump skips revisions only for the time since then.
     pub(super) covered_until_ms: u64,
 }
 
 impl Jump {
-    /// Revisions below this one have at most 14 digits. Programs in Lua round longer numbers when
-    /// they write JSON.
+    /// The first revision with 15 digits. Revisions should stay below it, because programs in Lua
+    /// round numbers with more than 14 digits when they write JSON.
     pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
 
-    /// Creates the jump from the revision `from`, if earlier jumps have covered the time until
-    /// `covered_until_ms`.
+    /// Creates a jump that starts at the revision `from`. Earlier restores have already skipped
+    /// revisions for the time until `covered_until_ms`.
     pub(super) fn after(from: Revision, covered_until_ms: u64) -> Self {
         Self { from, covered_until_ms: covered_until_ms.max(PLAUSIBLE_CLOCK_MS_MIN) }
     }
 
-    /// Encodes the jump in the ballot that a restored epoch records for its last restored slot. No
-    /// leader proposed that slot, so the ballot has no other use, and older binaries pass it on
-    /// unchanged.
+    /// Encodes this revision jump in the fields of `ballot`. A restored epoch records the result as
+    /// the ballot of its last restored slot. No leader proposed that slot, so the ballot has no
+    /// other use, and older binaries pass it on unchanged.
     #[must_use]
     pub const fn in_ballot(self, ballot: Ballot) -> Ballot {
         Ballot { round: self.covered_until_ms, incarnation: Incarnation(self.from.get()), ..ballot }
     }
 
-    /// Returns the jump with which `epoch` begins, and the slot for it. Only the first epoch of a
-    /// restored cluster has a jump, unless the restore keeps the revisions.
+    /// Returns the revision jump with which `epoch` begins, and the slot for it. Only the first
+    /// epoch of a restored cluster has such a jump, and only if the restore did not keep the
+    /// revisions.
     #[must_use]
     pub fn of(epoch: &Epoch) -> Option<(Slot, Self)> {
         let first = epoch.succession.filter(|succession| succession.number == 1)?;
@@ -79,8 +84,8 @@ impl Jump {
         (round >= PLAUSIBLE_CLOCK_MS_MIN).then_some((first.seal.next(), jump))
     }
 
-    /// Returns the slot of the jump, which a linearizable read in `epoch` must wait for even if no
-    /// acceptor has voted in it yet. Zero if the epoch has no jump.
+    /// Returns the slot in which a restored cluster skips revisions, or zero if `epoch` has no such
+    /// slot. A linearizable read must wait for this slot even if no acceptor has voted in it yet.
     #[must_use]
     pub fn slot_for_reads(epoch: &Epoch) -> Slot {
         let jump = Self::of(epoch).filter(|_| !planted(Bug::ReadBeforeJump));
@@ -100,8 +105,8 @@ impl Jump {
         )
     }
 
-    /// Returns the index at which a restored list can continue, or `None` if the clock is wrong.
-    /// The index grows with time at the same rate as the revisions.
+    /// Returns the index at which the list of values can continue after a restore, or `None` if the
+    /// clock is wrong. The index grows with time at the same rate as the revisions.
     #[doc(hidden)]
     #[must_use]
     pub fn index_at(clock_ms: u64) -> Option<u64> {
@@ -114,14 +119,15 @@ impl Jump {
         Some(Self::index_at(clock_ms)? / REVISIONS_PER_MS / 1000)
     }
 
-    /// Whether a jump after `from`, at the time `clock_ms`, can end above [`Self::SHORT_END`].
+    /// Whether a restore at the time `clock_ms` can raise the revision `from` to 15 digits
+    /// ([`Self::SHORT_END`]) or more.
     #[must_use]
     pub fn may_be_long(from: Revision, clock_ms: u64) -> bool {
         Self::after(from, 0).revision_at(clock_ms) >= Self::SHORT_END
     }
 
-    /// Returns the batch that `leader` proposes for the jump when its clock shows `clock_ms`. The
-    /// command's sequence number carries the time that the jump covers.
+    /// Returns the batch that `leader` proposes to skip revisions, when its clock shows `clock_ms`.
+    /// The command's sequence number carries the time up to which revisions are skipped.
     #[must_use]
     pub fn batch(self, leader: NodeId, clock_ms: u64) -> Batch {
         let session = SessionId::by_hand(JUMP_SESSION_SEED);
@@ -135,8 +141,8 @@ impl Jump {
         }])
     }
 
-    /// If `id` belongs to a jump command, returns the time up to which that jump has skipped
-    /// revisions, in milliseconds since 1970.
+    /// If `id` belongs to the command that skips revisions after a restore, returns the time up to
+    /// which it has skipped them, in milliseconds since 1970.
     pub(super) fn covered_until_ms_of_command(id: CommandId) -> Option<u64> {
         (id.session == SessionId::by_hand(JUMP_SESSION_SEED)).then_some(id.sequence.0)
     }

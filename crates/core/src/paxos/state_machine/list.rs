@@ -1,4 +1,5 @@
-//! Counts the values in the list, and keeps a hash over all of them. The values are on disk.
+//! Counts the entries in the list of values, and keeps a hash over all of them. The values
+//! themselves are on disk.
 
 use bytes::Bytes;
 
@@ -13,6 +14,7 @@ use crate::types::{CommandId, Index};
 pub(super) struct List {
     /// The highest index that is used or skipped.
     pub(super) index: Index,
+    /// A running hash over every value, with its index and its command id.
     pub(super) hash: u128,
     pub(super) gaps: Gaps,
 }
@@ -28,8 +30,8 @@ impl List {
         (first, self.index)
     }
 
-    /// Skips indices, so that the next value gets the index `to`. Does nothing if the list is
-    /// already that long.
+    /// Skips indices, so that the next value gets the index `to`. Does nothing if the next index is
+    /// already that high.
     pub(super) fn skip_to(&mut self, to: Index) {
         let from = self.index.next();
         if to > from && !planted(Bug::ReuseIndices) {
@@ -39,8 +41,8 @@ impl List {
     }
 }
 
-/// Verifies that stored entries contain a suffix of the list, with each value once and in order. If
-/// they contain the whole list, also verifies its hash.
+/// Verifies that stored entries contain a suffix of the list of values, with each value once and in
+/// order. If they contain the whole list, also verifies its hash.
 ///
 /// Pass the entries in order to [`ListCheck::add`], then call [`ListCheck::ends_at`] or
 /// [`ListCheck::leads_to`].
@@ -49,14 +51,17 @@ pub struct ListCheck {
     gaps: Gaps,
     /// The index of the first value, and the index after the last one so far. `None` until known.
     range: Option<(Index, Index)>,
+    /// The running hash of the values that were checked so far.
     hash: u128,
+    /// Whether each value so far has had the expected index.
     is_in_order: bool,
     /// Whether values were skipped, in which case the hash cannot be verified.
     has_skipped: bool,
 }
 
 impl ListCheck {
-    /// Creates a check for a suffix of any length of the list in `log`.
+    /// Creates a check for values that may begin at any index, and must end with the last value of
+    /// the state machine `log`.
     #[must_use]
     pub fn before(log: &StateMachine) -> Self {
         Self {
@@ -100,8 +105,8 @@ impl ListCheck {
         Some((first, self.gaps.values_between(first.previous(), next.previous())))
     }
 
-    /// Returns whether the checked values were in order, and the last of them is the list's last
-    /// value at or before the index `last`. Also `true` if the check has seen nothing and has no
+    /// Returns whether the checked values were in order, and end exactly with the last value at or
+    /// before the index `last`. Also returns `true` if the check has seen nothing and has no
     /// starting index.
     #[must_use]
     pub fn ends_at(&self, last: Index) -> bool {
@@ -111,8 +116,8 @@ impl ListCheck {
         self.is_in_order && self.range.is_none_or(ends)
     }
 
-    /// Returns whether the values are a suffix of the list in `log`. If they are the whole list,
-    /// its hash must match too.
+    /// Returns whether the checked values are the last values that the state machine `log` has
+    /// applied. If they are all of its values, their hash must match too.
     #[must_use]
     pub fn leads_to(&self, log: &StateMachine) -> bool {
         let is_complete = self.found().is_some_and(|(_, count)| count == log.count());
@@ -121,7 +126,7 @@ impl ListCheck {
     }
 }
 
-/// Returns the hash of the list after one more value, given the hash `before` it.
+/// Extends the running hash `before` by one value, and returns the new hash.
 fn chain_hash(before: u128, index: Index, command: CommandId, value: &[u8]) -> u128 {
     let mut hash = Hash128::default();
     hash.update(&before.to_le_bytes());

@@ -59,12 +59,13 @@ pub struct Delivery {
     pub origin: NodeId,
     /// The outcome.
     pub outcome: Outcome,
-    /// The result from the key-value store, if the command was a request to it that was applied.
+    /// The result from the key-value store, if the command was a key-value request and was applied.
     pub answer: Option<Box<RequestResult>>,
 }
 
 impl Delivery {
-    /// Returns whether the command was a transaction with extras that ran its `else` branch.
+    /// Returns whether the command was a transaction that ran its `else` branch. This is known only
+    /// for transactions with paxosd's extensions, such as values to append.
     fn ran_else_branch(&self) -> bool {
         let answer = self.answer.as_deref();
         matches!(answer, Some(RequestResult::WithReceipt(receipt, _)) if !receipt.succeeded)
@@ -72,7 +73,7 @@ impl Delivery {
     }
 }
 
-/// The result of one delivered slot.
+/// The result of applying (delivering) one chosen slot to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
     /// The delivered slot.
@@ -81,16 +82,17 @@ pub struct Delivered {
     pub ballot: Ballot,
     /// The index of the slot's first value. If the slot has no value, the next free index.
     pub first_index: Index,
-    /// The highest index after this slot.
+    /// The highest index in the list of values after this slot.
     pub last_index: Index,
     /// The positions in the batch of the commands that added no value. A position with its highest
     /// bit set stands for a transaction that added the values of its `else` branch.
     pub skipped: Vec<u32>,
     /// The chosen batch.
     pub batch: Batch,
-    /// The outcomes of the batch's commands. Commands for which no gateway waits have none.
+    /// The outcomes of the batch's commands. Internal commands, for which no caller waits, have
+    /// none.
     pub deliveries: Vec<Delivery>,
-    /// The format version in force after this slot.
+    /// The cluster's active format version after this slot.
     pub format: FormatVersion,
     /// The epoch that begins after this slot, if the slot contains the command that ends the
     /// current epoch (a seal).
@@ -103,7 +105,8 @@ impl Delivered {
     /// Returns the indices that this slot skips, if any. They never get a value.
     #[must_use]
     pub fn gap(&self) -> Option<Gap> {
-        // Only `Skip` advances the index without producing an outcome.
+        // Detect a `Skip` command. It is the only command that advances the index without producing
+        // an outcome.
         let is_control = self.deliveries.is_empty() && !self.skipped.is_empty();
         let from = self.first_index;
         let until = self.last_index.next();
@@ -123,7 +126,7 @@ pub enum UnreadableSlot {
         /// The number of the operation.
         operation: u8,
     },
-    /// The batch puts a format version in force that this binary does not know.
+    /// The batch activates a format version that this binary does not know.
     #[error("slot {slot} begins format version {version}, which {NEEDS_NEWER_BINARY}")]
     Format {
         /// The slot.
@@ -137,7 +140,8 @@ pub enum UnreadableSlot {
 const NEEDS_NEWER_BINARY: &str =
     "this version of paxosd cannot read: run the version of the other nodes";
 
-/// The state after all delivered slots, except for the list's values, which are on disk.
+/// A learner's state after applying all delivered slots. It does not contain the appended values
+/// themselves, which are on disk.
 ///
 /// Create it with [`StateMachine::new`] or [`StateMachine::from_snapshot`], and pass each chosen
 /// slot to [`StateMachine::deliver`], in order and without a gap. That is the only way to change
@@ -155,21 +159,24 @@ pub struct StateMachine {
     slot: Slot,
     sessions: Sessions,
     idempotency: IdempotencyKeys,
+    /// The remembered outcomes of transactions with an idempotency key.
     receipts: Receipts,
+    /// The length and the hash of the list of values.
     list: List,
-    /// How many values of the list were appended by transactions.
+    /// How many values were appended by transactions, and not by plain writes.
     txn_values: u64,
     store: Store,
     /// A hash over all changes of the key-value store; 0 if there was none.
     keys_hash: u128,
     /// How many requests to the key-value store were applied or refused.
     requests: u64,
-    /// The time of the last [`Jump`] of the revisions, in milliseconds since 1970. 0 if there was
-    /// none.
+    /// The time at which a restore last skipped revisions (see [`Jump`]), in milliseconds
+    /// since 1970. 0 if none did.
     pub(crate) jumped_ms: u64,
     format: FormatVersion,
-    /// The last record of the configuration file.
+    /// The log's record of which configuration file was last applied.
     file: Option<FileRecord>,
+    /// The counter of leader changes that etcd's clients see as `raft_term`.
     term: Term,
 }
 
@@ -195,8 +202,8 @@ impl StateMachine {
         }
     }
 
-    /// Creates a state whose first slot has imported `store`. That slot is in no learner's files,
-    /// so the other learners get a snapshot instead.
+    /// Creates a state that contains the imported `store`, as if slot 1 had written it. No learner
+    /// has that slot in its files, so the other learners get a snapshot instead.
     #[must_use]
     pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
         let keys_hash = store.digest();
@@ -216,7 +223,7 @@ impl StateMachine {
         self.slot
     }
 
-    /// The highest delivered index.
+    /// The highest index in the list of values.
     #[must_use]
     pub fn index(&self) -> Index {
         self.list.index
@@ -240,9 +247,9 @@ impl StateMachine {
         self.requests > 0
     }
 
-    /// Returns a copy for the renewal responder, whose store [only renews
-    /// leases](Store::for_renewals). The copy's sessions admit the same commands as the original's,
-    /// because that never depends on a result from the store.
+    /// Returns a reduced copy that answers lease renewals; see [`Store::for_renewals`]. The copy's
+    /// sessions admit the same commands as the original's, because admission never depends on a
+    /// result from the store.
     pub(super) fn for_renewals(&self) -> Self {
         Self {
             sessions: self.sessions.clone(),
@@ -259,8 +266,8 @@ impl StateMachine {
         std::mem::take(&mut self.store)
     }
 
-    /// Frees the memory of compacted versions in the key-value store, in at most `steps` steps. The
-    /// logical state does not change.
+    /// Frees the memory of compacted versions in the key-value store. `steps` limits the work, and
+    /// each step takes about as long as one lookup. The logical state does not change.
     pub fn free(&mut self, steps: u64) {
         self.store.free(steps);
     }
@@ -278,9 +285,9 @@ impl StateMachine {
         &self.list.gaps
     }
 
-    /// Returns a hash over everything delivered: the list and the key-value store. All learners
-    /// have the same hash after the same slot. It covers no ballots or times, because these differ
-    /// between learners.
+    /// Returns a hash over the list of values and the key-value store. All learners have the same
+    /// hash after the same slot. It covers no ballots or times, because these differ between
+    /// learners.
     #[must_use]
     pub fn hash(&self) -> u128 {
         if self.keys_hash == 0 {
@@ -306,13 +313,13 @@ impl StateMachine {
         self.keys_hash
     }
 
-    /// The format version in force.
+    /// The cluster's active format version.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         self.format
     }
 
-    /// The last record of the configuration file.
+    /// The log's record of which configuration file was last applied.
     #[must_use]
     pub const fn file(&self) -> Option<FileRecord> {
         self.file
@@ -350,14 +357,15 @@ impl StateMachine {
             };
             let (pass, operation) = command.operation.split();
             let command = Command { operation, ..command };
-            // Control commands, from here to `Skip`, have no session and no outcome.
+            // The next four operations are control commands. They belong to no gateway's session,
+            // and have no outcome.
             if let Operation::RaiseFormat { version } = command.operation {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
-                // A new leader that has learned an outdated format version from a lagging learner
-                // proposes a `RaiseFormat` instead of its usual command to begin a term. So a
-                // `RaiseFormat` that is redundant must begin a term too.
+                // A new leader normally begins its term with a special command. But if a lagging
+                // learner has reported an outdated format version, the leader proposes a plain
+                // `RaiseFormat` instead. So a redundant `RaiseFormat` must begin a term too.
                 let is_redundant = self.format.min(version) >= FormatVersion::TERMS;
                 self.raise_format(version);
                 if Term::is_begun_by(&command) || is_redundant && command.id.session.is_by_hand() {
@@ -432,9 +440,9 @@ impl StateMachine {
         self.sessions.look_up(command)
     }
 
-    /// Checks whether the gateway of a pending command has restarted, so that the command will
-    /// never be sent again. If so, returns the id that a cancellation must name to settle its
-    /// outcome.
+    /// Returns the id with which to cancel `command`, if the gateway that submitted it has
+    /// restarted. Such a command is never sent again, so only a cancellation can settle its
+    /// outcome. Returns `None` if no restart is known.
     #[must_use]
     pub fn orphan(&self, command: CommandId) -> Option<CommandId> {
         self.sessions.orphan(command)
@@ -513,15 +521,16 @@ impl StateMachine {
         Some(log)
     }
 
-    /// Puts `version` in force, and makes the one-time changes of each version that begins with it.
-    /// The version never decreases.
+    /// Activates the format `version`, and makes the one-time changes of each version that becomes
+    /// active with it. The active version never decreases.
     fn raise_format(&mut self, version: FormatVersion) {
         let before = self.format;
         let begins = |format| before < format && version >= format;
         self.format = before.max(version);
         if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
-            // A gap shows that the cluster was restored from a backup without keys. The original
-            // cluster may have had keys, so callers may know revisions that must not be reused.
+            // Skipped indices show that the cluster was restored from a backup, which had no
+            // key-value store. The original cluster may have had keys, so callers may know
+            // revisions that must not be reused.
             self.apply_to_store(&self.skip_revisions(), &mut Vec::new()).ok();
         }
         // Give the store its own cluster id only if the store is created by this same format
@@ -541,13 +550,13 @@ impl StateMachine {
     /// Returns the logical time by which sessions expire: the number of delivered values and
     /// key-value requests. It is not real time, so all learners evict at the same point.
     ///
-    /// A gap adds nothing, and a transaction adds one, even if it appends values. The list's
-    /// idempotency keys expire by [`Self::non_txn_value_count`] alone.
+    /// Skipped indices add nothing, and a transaction adds one, even if it appends values. The
+    /// idempotency keys of plain writes expire by [`Self::non_txn_value_count`] alone.
     fn logical_time(&self) -> Index {
         self.non_txn_value_count().plus(self.requests)
     }
 
-    /// Returns how many values the list had just after an idempotency key was used.
+    /// Returns how many values had been appended in total just after the write `used`.
     fn value_count_at_key_use(&self, used: &IdempotencyKeyUse) -> Index {
         Index::new(self.list.gaps.values_through(used.last))
     }
@@ -633,14 +642,14 @@ impl StateMachine {
         Request::Skip(self.store.revision().max(seen).plus(REVISIONS_SKIPPED))
     }
 
-    /// Returns the jump of the revisions for a cluster that is restored from this state.
+    /// Returns the jump by which a cluster skips revisions if it is restored from this state.
     #[must_use]
     pub fn jump(&self) -> Jump {
         Jump::after(self.store.revision(), self.jumped_ms)
     }
 
-    /// Returns whether the format version that introduced `request` is in force. Until then, an
-    /// older binary may refuse the request as malformed, so this binary must refuse it too.
+    /// Returns whether the active format version supports `request`. If not, an older binary may
+    /// refuse the request as malformed, so this binary must refuse it too.
     fn is_allowed_by_format_version(&self, request: &Request) -> bool {
         if let Request::Users(edit) = request {
             return self.format >= edit.format();
@@ -667,9 +676,9 @@ impl StateMachine {
         self.format >= needed || planted(Bug::RaiseBeforeFormat)
     }
 
-    /// Returns whether the caller's credentials (`pass`) are valid now. Check this only for a new
-    /// command. A duplicate keeps its first outcome, or its gateway would resend a write that was
-    /// already applied.
+    /// Returns whether `pass`, the proof that a node has checked the caller's permissions, is still
+    /// valid. Check this only for a new command. A duplicate keeps its first outcome, or its
+    /// gateway would resend a write that was already applied.
     fn are_credentials_valid(&self, pass: Option<Pass>) -> bool {
         self.store.admits(pass) || planted(Bug::ApplyOldVersion)
     }
@@ -694,11 +703,11 @@ impl StateMachine {
         Ok(answer)
     }
 
-    /// Stores the record of the configuration file from `operation`, if it has one.
+    /// Remembers which configuration file was last applied, if `operation` records one.
     ///
     /// A `RecordFile` is valid only as the direct successor of the current record, because a
-    /// deposed leader's record can be chosen after a newer one. A seal needs no such check, because
-    /// it waits for all earlier slots.
+    /// deposed leader's record can be chosen after a newer one. A `Seal`, which ends the epoch,
+    /// needs no such check, because it waits for all earlier slots.
     fn record_config_file(&mut self, operation: &Operation) {
         if let Operation::Seal { epoch } = operation
             && let Some(listing) = epoch.file()
@@ -711,8 +720,8 @@ impl StateMachine {
         }
     }
 
-    /// Applies a command that opens a session, appends to the list or cancels, unless it was
-    /// delivered before. Returns its outcome.
+    /// Applies an `Open`, `Write` or `Cancel` command, unless it was delivered before. Returns its
+    /// outcome.
     fn apply_session_command(
         &mut self,
         slot: Slot,
@@ -774,7 +783,7 @@ impl StateMachine {
         Outcome::Applied { first, last }
     }
 
-    /// Forgets expired sessions, idempotency keys and receipts. Runs after each slot.
+    /// Forgets expired sessions, idempotency keys and transaction outcomes. Runs after each slot.
     fn evict_expired(&mut self) {
         self.sessions.evict(self.logical_time(), self.limits);
         self.idempotency.evict(self.non_txn_value_count(), self.limits);

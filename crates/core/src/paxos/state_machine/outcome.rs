@@ -11,7 +11,7 @@ use crate::types::{Index, Revision};
 pub enum Outcome {
     /// The command opened its session.
     Opened,
-    /// The command's values have these indices.
+    /// The command was applied, and has appended its values at these indices.
     Applied {
         /// The first index.
         first: Index,
@@ -42,7 +42,7 @@ pub enum Outcome {
     /// The command was not applied and never will be. This is certain: it was never proposed, or it
     /// was cancelled first.
     NotApplied,
-    /// The command's session is not open, so this delivery applied nothing. Older learners also
+    /// The command was not applied this time, because its session is not open. Older learners also
     /// report this in place of [`Outcome::Forgotten`].
     Refused,
     /// The command was a cancellation. Its target was already applied, at these indices.
@@ -55,19 +55,20 @@ pub enum Outcome {
     /// The command was a cancellation. Its target was a request to the key-value store, and was
     /// already applied.
     TargetKeys {
-        /// The revision before the target.
+        /// The store's revision before the targeted request.
         before: Revision,
-        /// The revision after the target.
+        /// The store's revision after the targeted request.
         after: Revision,
     },
     /// The command was a cancellation. Its target was not applied, and never will be.
     TargetNotApplied,
-    /// The command was a cancellation. The learners do not know the outcome of its target any more:
-    /// they have forgotten the session, or the session's gateway already knew the outcome. The
-    /// target will not be applied from now on. It can also mean that the target's session is not
-    /// open yet.
+    /// The command was a cancellation, and the outcome of its target is not known. The target will
+    /// not be applied from now on.
+    ///
+    /// The learners have forgotten the target's session, or have dropped the outcome because the
+    /// gateway already had it. It can also mean that the target's session is not open yet.
     TargetForgotten,
-    /// The command was not delivered yet.
+    /// The learner has not seen the command in a chosen slot yet.
     Pending,
     /// The command may have been applied, or may be applied later.
     Unknown,
@@ -76,8 +77,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns whether this is the outcome of a request to the key-value store, or of a
-    /// cancellation whose target was such a request and was applied.
+    /// Returns whether this outcome belongs to a key-value request. That includes a cancellation
+    /// which found its key-value request already applied.
     #[must_use]
     pub const fn is_of_keys(self) -> bool {
         matches!(self, Self::Keys { .. } | Self::KeysRefused(_) | Self::TargetKeys { .. })
@@ -112,7 +113,7 @@ impl Outcome {
         )
     }
 
-    /// The first and the last index of the values, if they are in the list.
+    /// The first and the last index of the command's values, if they were appended.
     #[must_use]
     pub const fn indices(self) -> Option<(Index, Index)> {
         match self {
@@ -134,8 +135,8 @@ impl Outcome {
         }
     }
 
-    /// Returns the revision after the command or its target, if that was an applied request to the
-    /// key-value store.
+    /// Returns the store's revision after an applied key-value request, or `None` for other
+    /// outcomes. For a cancellation, this refers to the targeted request.
     #[must_use]
     pub const fn revision(self) -> Option<Revision> {
         if let Self::Keys { after, .. } | Self::TargetKeys { after, .. } = self {

@@ -13,46 +13,50 @@ use crate::types::{IdempotencyKey, Index, LogLimits, Revision};
 /// The size of one [`StoredReceipt`] in a snapshot, in bytes.
 const STORED_RECEIPT_BYTES: usize = 16 + 4 * 8 + 1;
 
-/// The receipts by idempotency key.
+/// The remembered outcomes (receipts) of transactions, by idempotency key.
 ///
 /// Receipts expire after a number of transactions and not after a time, so all learners forget them
-/// at the same point. Each transaction adds at most one key, so that number also bounds the size of
-/// the table.
+/// at the same point. Each transaction adds at most one key, so that number also bounds how many
+/// receipts there are.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Receipts {
     /// The receipts, oldest first, and therefore sorted by [`StoredReceipt::logical_time`].
     stored: VecDeque<StoredReceipt>,
-    /// The [`StoredReceipt::logical_time`] of each key, with which its receipt is found by binary
-    /// search.
+    /// For each idempotency key, the [`StoredReceipt::logical_time`] of its transaction. That time
+    /// finds the entry in `stored` by binary search.
     applied_at_by_key: BTreeMap<IdempotencyKey, u64>,
-    /// The table's logical clock: the number of transactions since the table was last empty.
+    /// A logical clock: the number of transactions since `stored` was last empty.
     logical_time: u64,
 }
 
-/// A receipt in its compact form, with its idempotency key.
+/// The remembered outcome of a transaction in its compact form, with the transaction's idempotency
+/// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct StoredReceipt {
     key: IdempotencyKey,
     /// The digest of the transaction, which distinguishes a retry from a reuse of the key.
     digest: u64,
-    /// The value of the table's logical clock when the transaction was applied.
+    /// The value of the logical clock, which counts transactions, when this transaction was
+    /// applied.
     logical_time: u64,
     /// The revision before the transaction.
     before: Revision,
-    /// The last index of the list after the transaction.
+    /// The last index in the list of values after the transaction.
     last_index: Index,
+    /// Whether the transaction's conditions held.
     succeeded: bool,
     /// Whether the transaction created a revision.
     has_created_revision: bool,
 }
 
-/// The idempotency key was already used for a different transaction, which had this receipt.
+/// The idempotency key was already used for a different transaction, which had this outcome.
 #[derive(Debug)]
 pub(super) struct KeyReusedBy(pub(super) Receipt);
 
 impl Receipts {
-    /// Returns the receipt of the first transaction with this idempotency key, or `None` if the key
-    /// is unknown. The receipt is an error if that transaction was a different one.
+    /// Returns the remembered outcome of the first transaction with this idempotency key, or `None`
+    /// if the key is unknown. Returns the outcome as `Err` if the key was used for a different
+    /// transaction.
     pub(super) fn known_outcome(&self, once: Once) -> Option<Result<Receipt, KeyReusedBy>> {
         let logical_time =
             self.applied_at_by_key.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
@@ -65,12 +69,13 @@ impl Receipts {
     }
 
     /// Advances the logical clock for an applied transaction, with or without an idempotency key.
-    /// The clock stands still while the table is empty.
+    /// The clock stands still while no outcome is remembered.
     pub(super) fn advance_clock(&mut self) {
         self.logical_time += u64::from(!self.stored.is_empty());
     }
 
-    /// Stores the receipt of the transaction for which the clock was last advanced.
+    /// Remembers the outcome of the transaction that was just applied. `advance_clock` must already
+    /// have been called for it.
     pub(super) fn insert(&mut self, Once { key, digest }: Once, receipt: Receipt) {
         let Receipt { succeeded, before, after, last_index, .. } = receipt;
         assert!(after.beyond(before) <= 1, "a transaction writes at most one revision");
@@ -97,11 +102,12 @@ impl Receipts {
             self.applied_at_by_key.remove(&oldest.key);
             self.stored.pop_front();
         }
-        // Reset the clock, because a snapshot stores nothing for an empty table.
+        // Nothing is remembered any more. Reset the clock, because a snapshot does not store it in
+        // that case.
         self.logical_time = 0;
     }
 
-    /// How many keys are remembered.
+    /// How many idempotency keys are remembered.
     pub(super) fn len(&self) -> usize {
         self.stored.len()
     }
@@ -111,7 +117,7 @@ impl Receipts {
         self.len() * STORED_RECEIPT_BYTES
     }
 
-    /// Encodes the table for a snapshot. An empty table has no bytes.
+    /// Encodes the remembered outcomes for a snapshot. Returns no bytes if there are none.
     pub(super) fn to_bytes(&self) -> Bytes {
         if self.stored.is_empty() {
             return Bytes::new();
@@ -130,7 +136,7 @@ impl Receipts {
         out.freeze()
     }
 
-    /// Decodes the table from a snapshot. Returns `None` if the bytes are invalid.
+    /// Decodes the remembered outcomes from a snapshot. Returns `None` if the bytes are invalid.
     pub(super) fn restore(mut bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() || planted(Bug::ForgetReceipts) {
             return Some(Self::default());
@@ -163,8 +169,8 @@ impl Receipts {
         *position.and_then(|position| self.stored.get(position)).expect("each key has its receipt")
     }
 
-    /// Appends a receipt. Returns `None` if it is not newer than all others, or is ahead of the
-    /// clock.
+    /// Appends a transaction's outcome. Returns `None` if its logical time is not above all others,
+    /// or is ahead of the clock.
     fn push(&mut self, stored: StoredReceipt) -> Option<()> {
         let is_newest = stored.logical_time <= self.logical_time
             && self.stored.back().is_none_or(|last| last.logical_time < stored.logical_time);

@@ -16,7 +16,7 @@ use super::Outcome;
 /// The last use of a session, which decides when the session is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::paxos) struct LastUse {
-    /// The position among the uses of all sessions. It orders uses that have the same `age`.
+    /// A serial number among the uses of all sessions. It orders uses that have the same `age`.
     pub(in crate::paxos) number: u64,
     /// The state machine's logical time at that use.
     pub(in crate::paxos) age: Index,
@@ -25,7 +25,7 @@ pub(in crate::paxos) struct LastUse {
 /// What the learners remember of one session of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::paxos) struct Session {
-    /// The node of the gateway.
+    /// The client node whose gateway owns the session.
     pub(in crate::paxos) origin: NodeId,
     /// The slot that opened the session.
     pub(in crate::paxos) opened: Slot,
@@ -37,7 +37,8 @@ pub(in crate::paxos) struct Session {
     pub(in crate::paxos) lowest_open: Sequence,
     /// The outcomes of the delivered or cancelled commands from `lowest_open` on.
     pub(in crate::paxos) outcomes: BTreeMap<Sequence, Outcome>,
-    /// The receipts of those commands in `outcomes` that are transactions with extras.
+    /// The additional results of those commands in `outcomes` that are transactions with paxosd's
+    /// extensions, such as values to append.
     pub(in crate::paxos) receipts: BTreeMap<Sequence, Receipt>,
 }
 
@@ -111,8 +112,8 @@ impl Sessions {
         }
         if sequence < session.lowest_open {
             // The gateway has already received this outcome, so this command is a late duplicate. A
-            // gateway can still be waiting for it only if its machine was rolled back to a
-            // snapshot. The outcome `Forgotten` lets the gateway detect that.
+            // gateway can still be waiting for it only if its machine was rolled back, for example
+            // to a VM snapshot. The outcome `Forgotten` lets the gateway detect that.
             let reports_forgotten = !planted(Bug::ResendAfterRollback);
             return Some(if reports_forgotten { Outcome::Forgotten } else { Outcome::Refused });
         }
@@ -137,13 +138,14 @@ impl Sessions {
         }
     }
 
-    /// Remembers the receipt of a new command.
+    /// Remembers the additional result (`receipt`) of a transaction, so that a duplicate of the
+    /// command gets it too.
     pub(super) fn keep_receipt(&mut self, command: CommandId, receipt: Receipt) {
         let session = self.open.get_mut(&command.session).expect("it has admitted the command");
         session.receipts.insert(command.sequence, receipt);
     }
 
-    /// The receipt of a delivered command, if it has one.
+    /// Returns the additional result that was remembered for the transaction `command`, if any.
     pub(super) fn receipt(&self, command: CommandId) -> Option<Receipt> {
         self.open.get(&command.session)?.receipts.get(&command.sequence).copied()
     }
@@ -189,8 +191,8 @@ impl Sessions {
         }
     }
 
-    /// If the gateway of a pending command has restarted, returns the id that a cancellation of the
-    /// command must name.
+    /// Returns the id with which to cancel `command`, if the gateway that submitted it has
+    /// restarted since.
     pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
         let (&id, newest) = self.sessions_of_same_gateway_run(command).next()?;

@@ -11,15 +11,15 @@ use crate::types::{
     SessionId, Slot,
 };
 
-/// The source of the session id that marks a command as the start of a term ("term" in ASCII). It
-/// differs from all format versions, from which other `RaiseFormat` commands derive their session
-/// ids.
+/// The seed ("term" in ASCII) of the session id that marks the command which starts a term. Other
+/// `RaiseFormat` commands use a format version as their seed, so this value differs from all format
+/// versions.
 const TERM_SESSION_SEED: u128 = 0x7465_726d << 96;
 
 /// A restore raises the term by at least this much, even if the leader's clock is wrong.
 const TERM_INCREASE_ON_RESTORE_MIN: u64 = 1000;
 
-/// A term, and the point at which it began.
+/// A leader's term, which etcd's clients see as `raft_term`, and the point at which it began.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Term {
@@ -35,8 +35,8 @@ impl Term {
     /// The term of a new cluster, and of a cluster whose format version has no terms.
     pub const FIRST: Self = Self { number: 1, revision: Revision::ZERO, slot: Slot::ZERO };
 
-    /// Returns the batch with which a new `leader` begins its term, before any write: a
-    /// `RaiseFormat` to a version that is already in force.
+    /// Returns the batch with which a new `leader` begins its term, before any write. Its command
+    /// is a `RaiseFormat` to a version that is already active, so it changes no format.
     ///
     /// In a restored cluster, the command's `sequence` carries the lowest allowed term, and its
     /// `lowest_open` the first slot after the restore.
@@ -69,7 +69,7 @@ impl Term {
             .map(|succession| succession.seal.next())
     }
 
-    /// Encodes the term for a snapshot. The first term is encoded as no numbers.
+    /// Encodes the term for a snapshot. The first term is encoded as an empty vector.
     pub(super) fn to_numbers(self) -> Vec<u64> {
         if self == Self::FIRST || planted(Bug::ForgetTerm) {
             return Vec::new();

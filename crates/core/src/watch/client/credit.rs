@@ -1,33 +1,36 @@
 //! Flow control for one stream: how many bytes may be in flight to its caller.
 //!
-//! The *window* of a stream is its base credit plus what it has borrowed from the node's shared
-//! budget. Each byte of the window is either granted to the hub, or queued for the caller and
-//! unread, or free to be granted again. A stream borrows only when its caller has read everything
-//! and the hub had more to send, so a stalled caller cannot use up the budget. The stream repays
-//! the loan when it is idle.
+//! A stream's *credit* is the number of bytes that the learner's hub may send it. The *window* of a
+//! stream is its base credit plus what it has borrowed from the node's shared budget. Each byte of
+//! the window is either granted to the hub, or queued for the caller and unread, or free to be
+//! granted again. A stream borrows only when its caller has read everything and the hub had more to
+//! send, so a stalled caller cannot use up the budget. The stream repays the loan when it is idle.
 
 use std::mem;
 
 use crate::types::planted::{Bug, planted};
 use crate::watch::Settings;
 
-/// The credit of one stream, in bytes.
+/// The flow control of one watch stream: how many bytes the learner may send it, and how many the
+/// caller has not read yet.
 #[derive(Debug, Default)]
 pub(super) struct Credit {
-    /// The bytes borrowed from the budget that all streams of the node share.
+    /// The extra bytes that this stream has borrowed from the memory budget that all streams of the
+    /// node share.
     borrowed_bytes: u64,
-    /// The bytes that the hub was allowed to send, and has not used yet.
+    /// The bytes that the learner is allowed to send, and has not sent yet.
     granted_bytes: u64,
     /// The bytes that are queued for the caller, and that it has not read yet.
     unread_bytes: u64,
-    /// Whether the hub has run out of credit since the stream last borrowed.
+    /// Whether the learner has used up the bytes that it may send, since the stream last borrowed
+    /// more.
     has_hub_run_out: bool,
-    /// Whether the hub has used any credit since the last check for idleness.
+    /// Whether the learner has sent any event bytes since the last check for idleness.
     was_used_since_idle_check: bool,
 }
 
 impl Credit {
-    /// How many bytes the stream has borrowed from the budget.
+    /// How many bytes the stream has borrowed from the node's shared memory budget.
     pub(super) const fn borrowed_bytes(&self) -> u64 {
         self.borrowed_bytes
     }
@@ -36,14 +39,14 @@ impl Credit {
         self.unread_bytes > 0
     }
 
-    /// Records that the hub has used `bytes` of the granted credit.
+    /// Records that the learner has sent `bytes` of the amount that it was allowed to send.
     pub(super) const fn on_credit_consumed(&mut self, bytes: u64, settings: &Settings) {
         self.granted_bytes = self.granted_bytes.saturating_sub(bytes);
         self.was_used_since_idle_check = true;
         self.has_hub_run_out |= self.granted_bytes < settings.piece_bytes;
     }
 
-    /// Records that the hub had an event for which the credit was not enough.
+    /// Records that the learner had an event that was larger than it was still allowed to send.
     pub(super) const fn on_credit_exhausted(&mut self) {
         self.has_hub_run_out = true;
     }
@@ -56,7 +59,8 @@ impl Credit {
         self.unread_bytes = self.unread_bytes.saturating_sub(bytes);
     }
 
-    /// Records that the hub has given back `bytes` of credit, and repays them to the budget.
+    /// Records that the learner has given up `bytes` that it was allowed to send, and repays them
+    /// to the node's shared memory budget.
     pub(super) fn on_credit_returned(&mut self, bytes: u64, budget_left_bytes: &mut u64) {
         self.granted_bytes = self.granted_bytes.saturating_sub(bytes);
         let repaid = bytes.min(self.borrowed_bytes);
@@ -64,13 +68,15 @@ impl Credit {
         *budget_left_bytes += repaid;
     }
 
-    /// Voids the credit that was granted to the lost hub.
+    /// Forgets the bytes that the learner was allowed to send, because the connection to it is
+    /// lost.
     pub(super) const fn on_channel_lost(&mut self) {
         self.granted_bytes = 0;
     }
 
-    /// Doubles the window by borrowing from the budget, if the hub ran out of credit although the
-    /// caller has read everything. The loan is capped by the stream's limit and by the budget.
+    /// Doubles the stream's flow-control window, if the learner had more to send although the
+    /// caller has read everything. The extra bytes are borrowed from the node's shared budget, up
+    /// to the stream's limit and what is left in that budget.
     pub(super) fn borrow_from_budget(&mut self, budget_left_bytes: &mut u64, settings: &Settings) {
         let wanted = if planted(Bug::BorrowWhileStalled) && self.has_hub_run_out {
             u64::MAX
@@ -85,8 +91,8 @@ impl Credit {
         self.borrowed_bytes += loan;
     }
 
-    /// Grants the free part of the window, and returns its size. Returns `None` if less than one
-    /// piece is free, which is not worth a message.
+    /// Allows the learner to send the free part of the flow-control window, and returns its size.
+    /// Returns `None` if less than `piece_bytes` is free, which is not worth a message.
     pub(super) fn grant_free_credit(&mut self, settings: &Settings) -> Option<u64> {
         let free =
             self.window_bytes(settings).saturating_sub(self.granted_bytes + self.unread_bytes);
@@ -96,13 +102,15 @@ impl Credit {
         })
     }
 
-    /// Returns how much borrowed credit to reclaim from the hub, if the stream has been idle since
-    /// the last call.
+    /// Returns how many borrowed but unused bytes to take back from the learner, if the stream has
+    /// been idle since the last call.
     pub(super) fn take_idle_borrowed_bytes(&mut self) -> Option<u64> {
         let is_idle = !mem::take(&mut self.was_used_since_idle_check);
         Some(self.borrowed_bytes.min(self.granted_bytes)).filter(|bytes| is_idle && *bytes > 0)
     }
 
+    /// Returns the most bytes that may be in flight or unread: the base amount plus the borrowed
+    /// bytes.
     const fn window_bytes(&self, settings: &Settings) -> u64 {
         settings.credit_bytes + self.borrowed_bytes
     }

@@ -1,9 +1,9 @@
-//! Chooses the learner whose hub serves this client node.
+//! Chooses the learner whose *hub*, its server for watches, serves this client node.
 //!
 //! A hub that is cut off from the cluster sends no events, which looks the same as an idle store.
-//! So a hub serves only as long as it keeps confirming with a quorum. When the confirmations stop,
-//! the node tries one learner after another. It keeps the old channel until another hub has
-//! confirmed, because the node itself may have been paused.
+//! So a hub serves only as long as it keeps confirming with a quorum that it is up to date. When
+//! the confirmations stop, the node tries one learner after another. It keeps the old channel until
+//! another hub has confirmed, because the node itself may have been paused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,39 +12,48 @@ use super::Effect;
 use crate::types::{Instant, LearnerId};
 use crate::watch::{ChannelId, Settings};
 
-/// After a new channel has failed, the next attempt waits for the failover timeout divided by this.
+/// After a connection to a new learner has failed, the next attempt waits for the failover timeout
+/// divided by this.
 const RETRY_DELAY_DIVISOR: u32 = 20;
 
-/// After each pass over all learners, a new channel gets one more failover timeout in which to
-/// confirm, up to this many. So a node also finds a hub on a slow network.
+/// The longest wait for a newly connected learner to confirm that it is up to date, in failover
+/// timeouts. The wait begins at one timeout, and grows by one each time all learners have been
+/// tried. So a node also finds a learner on a slow network.
 const TIMEOUTS_PER_CONNECT_ATTEMPT_MAX: u32 = 4;
 
-/// Confirmations queue behind events on the channel. While events keep arriving, a hub may go
-/// without confirming for up to this many failover timeouts.
+/// While events keep arriving, a learner may go this many failover timeouts without confirming that
+/// it is up to date. Its confirmations may be queued behind the events.
 const TIMEOUTS_WITHOUT_CONFIRMATION_MAX: u32 = 5;
 
-/// The channels of a client node: the serving channel, and a candidate that may replace it.
+/// Chooses the learner that serves a client node's watches. Holds the connection in use, and a
+/// candidate that may replace it.
 #[derive(Debug)]
 pub(super) struct Failover {
+    /// How long a learner may go without confirming that it is up to date.
     timeout: Duration,
-    /// The learners that have a hub, in order of preference.
+    /// The learners that can serve watches, in order of preference.
     learners: Vec<LearnerId>,
-    /// The learners that were already tried in this pass, including the serving learner.
+    /// The learners that were already tried, including the serving learner. Cleared once all have
+    /// been tried.
     tried_learners: BTreeSet<LearnerId>,
+    /// The connection that carries the watches now.
     serving_channel: Option<Channel>,
-    /// A new channel whose hub has not confirmed yet.
+    /// A new connection whose learner has not confirmed yet that it is up to date.
     candidate_channel: Option<Channel>,
-    /// When to try the next learner, unless a hub confirms before.
+    /// When to try the next learner, unless a connected one confirms before then that it is up to
+    /// date.
     next_attempt_at: Instant,
-    /// When the current search for a hub began. `None` while the serving hub confirms in time.
+    /// When the current search for another learner began. `None` while the serving learner confirms
+    /// in time that it is up to date.
     searching_since: Option<Instant>,
-    /// How many passes over all learners the current search has completed, up to a cap.
+    /// How many times the current search has tried all learners, up to a cap.
     passes_over_all_learners: u32,
-    /// When the serving hub last confirmed.
+    /// When the serving learner last confirmed that it is up to date.
     confirmed_at: Instant,
     last_channel_id: ChannelId,
 }
 
+/// A connection to a learner that can serve watches.
 #[derive(Debug, Clone, Copy)]
 struct Channel {
     id: ChannelId,
@@ -76,7 +85,8 @@ impl Failover {
         self.serving_channel.map(|channel| channel.id)
     }
 
-    /// Returns how long the node has been searching for a hub, or `None` if it is not searching.
+    /// Returns how long the node has been searching for a learner to serve its watches, or `None`
+    /// if it is not searching.
     pub(super) fn search_duration(&self, now: Instant) -> Option<Duration> {
         self.searching_since.map(|since| now.since(since))
     }
@@ -85,7 +95,8 @@ impl Failover {
         self.next_attempt_at
     }
 
-    /// Connects to the next learner if the serving hub or the candidate has not confirmed in time.
+    /// Connects to the next learner, if neither the serving learner nor the candidate has confirmed
+    /// in time that it is up to date.
     pub(super) fn try_next_learner_if_due(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if now < self.next_attempt_at {
             return;
@@ -103,7 +114,7 @@ impl Failover {
         let Some(&learner) =
             self.learners.iter().find(|learner| !self.tried_learners.contains(learner))
         else {
-            // No learner with a hub is known yet.
+            // No learner that can serve watches is known yet.
             return;
         };
         self.tried_learners.insert(learner);
@@ -112,8 +123,8 @@ impl Failover {
         out.push(Effect::Connect(self.last_channel_id, learner));
     }
 
-    /// Handles a confirmation on the channel `id`. Returns `true` if that was the candidate, which
-    /// now replaces the serving channel.
+    /// Handles a learner's confirmation on the channel `id` that it is up to date. Returns `true`
+    /// if that was the candidate channel, which now replaces the serving channel.
     pub(super) fn on_confirmed(
         &mut self,
         now: Instant,

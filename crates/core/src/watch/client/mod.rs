@@ -1,7 +1,8 @@
 //! The client node's end of the watches: its streams, and the channel that carries them.
 //!
 //! `stream` tracks the positions of the watches and keeps the notices in order. `credit` limits the
-//! memory of unread notices, `failover` chooses the hub, and `receive` handles the hub's messages.
+//! memory of unread notices. `failover` chooses the learner whose *hub* serves the watches, and
+//! `receive` handles that hub's messages.
 
 mod credit;
 mod failover;
@@ -28,8 +29,8 @@ pub enum Input {
     Open {
         /// The stream.
         id: StreamId,
-        /// Whether the stream ends when no learner can confirm with a quorum. Otherwise the stream
-        /// waits.
+        /// Whether the stream ends when no learner can confirm with a quorum that it is up to date.
+        /// Otherwise the stream waits.
         needs_leader: bool,
     },
     /// The caller has closed the stream.
@@ -55,7 +56,7 @@ pub enum Input {
     /// The caller has read notices with this many [`Notice::bytes`] in total, and the I/O layer has
     /// freed its copies of them.
     Read(StreamId, u64),
-    /// The learners that have a hub, in order of preference.
+    /// The learners that can serve watches, in order of preference.
     Learners(Vec<LearnerId>),
     /// A message has arrived.
     Received(ChannelId, FromHub),
@@ -66,51 +67,54 @@ pub enum Input {
 /// An action that the client asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Open a channel to the hub of this learner.
+    /// Open a channel to this learner, which is to serve the watches.
     Connect(ChannelId, LearnerId),
     /// Close the channel.
     Disconnect(ChannelId),
     /// Send this message. If that fails, close the channel: it must not lose a message.
     Send(ChannelId, ToHub),
-    /// Queue this notice for the caller. Credit limits the events in that queue, and the I/O layer
-    /// must limit the other notices: while the queue is long, it accepts no requests from the
-    /// caller, and drops [`Notice::Quiet`].
+    /// Queue this notice for the caller. Flow control already limits the events in that queue, but
+    /// the I/O layer must limit the other notices. So while the queue is long, that layer accepts
+    /// no requests from the caller, and drops [`Notice::Quiet`].
     Tell(StreamId, Notice),
 }
 
 /// The watches of one client node.
 ///
-/// The host calls [`Client::step`] for each input and [`Client::tick`] at the [`Client::deadline`],
-/// then [`Client::flush`], and carries out the effects in order. It reports what each caller has
-/// read with [`Input::Read`], or the stream runs out of credit. It also reports the revision of
-/// every response to any caller with [`Client::on_answer`].
+/// The I/O layer calls [`Client::step`] for each input and [`Client::tick`] at the
+/// [`Client::deadline`], then [`Client::flush`], and carries out the effects in order. It must
+/// report what each caller has read with [`Input::Read`], or flow control stops the stream. It also
+/// reports the revision of every response to any caller with [`Client::on_answer`].
 ///
-/// The client keeps a channel to a hub only while it has streams.
+/// The client stays connected to a learner only while it has streams.
 #[derive(Debug)]
 pub struct Client {
     settings: Settings,
     failover: Failover,
     streams: BTreeMap<StreamId, Stream>,
-    /// The hub has sent all events up to and including this revision, for the watches that are not
-    /// catching up.
+    /// The serving learner has sent all events up to and including this revision, except to the
+    /// watches that are catching up from the history.
     announced_revision: Revision,
-    /// The highest revision that this node has returned to a caller, or that any of its hubs has
-    /// reported. A hub that is cut off may be behind this revision.
+    /// The highest revision that this node has returned to a caller, or that any learner has
+    /// reported to it. A learner that is cut off from the cluster may be behind this revision.
     newest_revision: Revision,
-    /// The part of the budget that no stream has borrowed, in bytes.
+    /// The part of the node's shared memory budget for watch events that no stream has borrowed, in
+    /// bytes.
     budget_left_bytes: u64,
-    /// The watches that have not been sent to the current hub yet.
+    /// The watches that have not been sent to the serving learner yet.
     unsent_watches: BTreeSet<WatchId>,
-    /// The watches that were sent, and that the hub has not created yet.
+    /// The watches that were sent to the learner, and whose `Created` reply has not arrived yet.
     watches_awaiting_creation: BTreeSet<WatchId>,
-    /// The streams that may have credit or a request for progress to send.
+    /// The streams that may have a flow-control grant or a progress request to send to the learner.
     streams_to_flush: BTreeSet<StreamId>,
-    /// When to check the streams next. Absent while the client has neither streams nor channels.
+    /// When to check the streams next for stalls and idleness. `None` while the client has neither
+    /// streams nor channels.
     next_stream_check_at: Option<Instant>,
 }
 
 impl Client {
-    /// Returns a client without streams. It connects to no hub until it gets [`Input::Learners`].
+    /// Returns a client without streams. It connects to no learner until it gets
+    /// [`Input::Learners`].
     ///
     /// # Panics
     /// When no watch or no piece could ever be sent with these settings.
@@ -132,11 +136,11 @@ impl Client {
         }
     }
 
-    /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
-    /// call [`Client::flush`].
+    /// Handles one input, and appends what the I/O layer must do to `out`. When no more inputs
+    /// wait, call [`Client::flush`].
     ///
     /// # Panics
-    /// When the host uses the number of a stream or a watch twice.
+    /// When the number of a stream or a watch is used twice.
     pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Open { id, needs_leader } => {
@@ -150,8 +154,9 @@ impl Client {
                 self.on_create(id, Watcher::new(watch, from, quiet));
             }
             Input::Cancel(id) => {
-                // Only mark the watch: `Canceled` may have to wait for `Created`, or for the last
-                // piece of a revision.
+                // Only mark the watch for now. Its `Canceled` notice may have to wait for its
+                // `Created` notice, or for the rest of a large revision that is being delivered in
+                // pieces.
                 if let Some(watcher) = self.watcher(id) {
                     watcher.is_canceled = true;
                     self.finish_cancel(now, id, out);
@@ -177,20 +182,22 @@ impl Client {
         }
     }
 
-    /// Records that this node has returned `revision` to a caller. No watch that is requested
-    /// afterwards is created or canceled with a lower revision, because its caller could mistake
-    /// that for a restored store.
+    /// Records that this node has returned `revision` to a caller. A watch that is requested
+    /// afterwards reports at least this revision when it is created or canceled. Its caller could
+    /// mistake a lower one for a restored store.
     pub fn on_answer(&mut self, revision: Revision) {
         self.newest_revision = self.newest_revision.max(revision);
     }
 
-    /// Ends a round of inputs: looks for a hub, or sends it credit, watches and requests.
+    /// Call this after a batch of inputs. Connects to a learner if necessary, and sends it
+    /// flow-control grants, new watches and progress requests.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if !self.streams.is_empty() {
             self.failover.try_next_learner_if_due(now, out);
         }
         if let Some(channel) = self.failover.serving_channel() {
-            // Credit comes first, so that no new watch falls behind for lack of it.
+            // Send the flow-control grants before the watches, so that no new watch falls behind
+            // for lack of a grant.
             self.send_credit(channel, out);
             self.send_watches(channel, out);
             self.send_progress_requests(channel, out);
@@ -210,7 +217,9 @@ impl Client {
         let searching_for = self.failover.search_duration(now);
         let has_no_leader =
             searching_for.is_some_and(|elapsed| elapsed >= self.settings.leader_timeout);
-        // A hub that has stopped confirming may be cut off, so send no `Quiet` notices meanwhile.
+        // A learner that has stopped confirming that it is up to date may be cut off from the
+        // cluster. Send no `Quiet` notices meanwhile, because they would claim that nothing has
+        // changed.
         let channel = self.failover.serving_channel().filter(|_| searching_for.is_none());
         let mut ended = Vec::new();
         let mut hold_bytes_left = self.settings.held_bytes_max;
@@ -242,13 +251,14 @@ impl Client {
         self.next_stream_check_at.into_iter().chain(attempt_at).min()
     }
 
-    /// The part of the budget that streams have borrowed, in bytes.
+    /// The part of the node's shared memory budget for watch events that streams have borrowed, in
+    /// bytes.
     #[must_use]
     pub const fn borrowed_bytes(&self) -> u64 {
         self.settings.budget_bytes - self.budget_left_bytes
     }
 
-    /// Returns the number of watches, and how many of them are not current.
+    /// Returns the number of watches, and how many of them have not caught up yet.
     #[must_use]
     pub fn count_watches(&self) -> (usize, usize) {
         let counts = self.streams.values().map(Stream::count_watches);
@@ -261,6 +271,7 @@ impl Client {
         self.unsent_watches.insert(id);
     }
 
+    /// Tells the learner how many more bytes it may send to each stream in `streams_to_flush`.
     fn send_credit(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
         for &id in &self.streams_to_flush {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
@@ -271,8 +282,8 @@ impl Client {
         }
     }
 
-    /// Sends unsent watches to the hub, with at most one batch unacknowledged. Otherwise a failover
-    /// of 50,000 watches would keep the learner from applying its slots.
+    /// Sends the unsent watches to the learner, with at most `batch_watches` unacknowledged at a
+    /// time. Otherwise a failover of 50,000 watches would keep the learner from applying its slots.
     fn send_watches(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
         while self.watches_awaiting_creation.len() < self.settings.batch_watches
             && let Some(id) = self.unsent_watches.pop_first()
@@ -291,8 +302,8 @@ impl Client {
             let Some(stream) = stream.filter(|stream| stream.progress == Progress::Wanted) else {
                 continue;
             };
-            // The hub's progress covers only the watches that it has been sent, so wait until it
-            // has them all.
+            // The learner's progress notification covers only the watches that it knows. So wait
+            // until all watches of the stream have been sent to it.
             if self.unsent_watches.range(watch_id_range(id)).next().is_some() {
                 self.streams_to_flush.insert(id);
                 continue;
@@ -303,8 +314,9 @@ impl Client {
         }
     }
 
-    /// Prepares all watches to be recreated on the next hub. Ends the streams that are in the
-    /// middle of a revision, because another hub cannot finish that revision's pieces.
+    /// Prepares all watches to be recreated on the next learner. Ends the streams that have
+    /// received only some pieces of a large revision, because another learner cannot continue those
+    /// pieces.
     fn on_channel_lost(&mut self, out: &mut Vec<Effect>) {
         let announced = mem::take(&mut self.announced_revision);
         let mut interrupted = Vec::new();
@@ -322,8 +334,8 @@ impl Client {
     }
 
     /// Removes a watch that its caller has canceled, and sends `Canceled`. Does nothing yet if the
-    /// watch has not been created, or is in the middle of a revision. The handlers of those
-    /// messages call this again.
+    /// watch still waits for `Created`, or for the last piece of a large revision. This is called
+    /// again when either arrives.
     fn finish_cancel(&mut self, now: Instant, id: WatchId, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get(&id.stream) else { return };
         let is_due = stream
@@ -358,6 +370,7 @@ impl Client {
         }
     }
 
+    /// Removes a stream, and tells its caller the `reason`.
     fn end_stream(&mut self, id: StreamId, reason: Reason, out: &mut Vec<Effect>) {
         self.remove_stream(id, out);
         out.push(Effect::Tell(id, Notice::Ended(reason)));
@@ -381,8 +394,8 @@ impl Client {
         Some(stream)
     }
 
-    /// Sends `message` to the serving hub. Without a hub the message is dropped, because the next
-    /// hub gets only the watches that still exist.
+    /// Sends `message` to the learner that serves the watches. Without one the message is dropped,
+    /// which is safe because the next learner gets only the watches that still exist.
     fn send_to_hub(&self, message: ToHub, out: &mut Vec<Effect>) {
         out.extend(self.failover.serving_channel().map(|channel| Effect::Send(channel, message)));
     }

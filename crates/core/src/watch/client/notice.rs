@@ -13,8 +13,8 @@ pub enum Notice {
     Created(WatchId, Revision),
     /// All events that the watch has in one revision. There is at least one.
     Events(WatchId, Vec<Event>),
-    /// One piece of a watch's events of a large revision. No other notice comes between the pieces,
-    /// unless the stream ends.
+    /// One piece of a revision whose events for this watch are too large to send at once. No other
+    /// notice comes between the pieces, unless the stream ends.
     Piece(WatchId, Piece),
     /// The watch has had no event for its requested interval, and has received all its events
     /// through this revision.
@@ -23,7 +23,7 @@ pub enum Notice {
     Progress(Revision),
     /// The watch was canceled at its caller's request. The store had at least this revision then.
     Canceled(WatchId, Revision),
-    /// The watch has ended, because the history does not go back to its position.
+    /// The watch has ended, because the revisions that it still needs have been compacted.
     Compacted {
         /// The watch.
         id: WatchId,
@@ -41,12 +41,14 @@ pub enum Notice {
 /// Why a stream has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// The channel to the hub was lost in the middle of a revision.
+    /// The connection to the learner was lost after only some pieces of a large revision had
+    /// arrived.
     Interrupted,
-    /// The caller stopped reading in the middle of a revision, and the hub holds too many bytes for
-    /// such streams.
+    /// The caller stopped reading in the middle of a large revision, and the learner holds too much
+    /// memory for such stalled streams.
     Stalled,
-    /// The stream requires a leader, and no learner can confirm with a quorum.
+    /// The stream requires a leader, and no learner can confirm with a quorum that it is up to
+    /// date.
     NoLeader,
 }
 

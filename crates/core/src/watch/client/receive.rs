@@ -1,7 +1,7 @@
-//! Handles the messages from a client node's hub.
+//! Handles the messages from the learner that serves a client node's watches.
 //!
 //! Messages can cross with a cancellation. So events for a watch that has ended are dropped, but
-//! the credit that they used is still charged to the stream.
+//! their bytes still count against the stream's flow control.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ impl Client {
         if is_confirmed && self.failover.on_confirmed(now, channel, out) {
             self.on_channel_lost(out);
         }
-        // Ignore a candidate that has not confirmed, and late messages from a replaced channel.
-        // Their events could duplicate those of the serving hub.
+        // Accept messages only from the serving channel. A candidate channel or a replaced one
+        // could deliver the same events again.
         if self.failover.serving_channel() != Some(channel) {
             return;
         }
@@ -89,10 +89,10 @@ impl Client {
         else {
             return;
         };
-        // A watch without a start revision continues right after the reported revision, so that
-        // must be the hub's own. The hub has confirmed it with a quorum. For a watch with a start
-        // revision, the hub skips that round and may lag, so report the newest revision that this
-        // node has seen.
+        // Choose the revision to report in `Created`. A watch without a start revision continues
+        // right after it, so it must be the learner's own revision, which a quorum has confirmed.
+        // For a watch with a start revision, the learner asks no quorum and may lag, so report the
+        // newest revision that this node has seen.
         let hub_may_lag = watcher.start_revision.is_some() && !planted(Bug::CreatedBelowAnswer);
         let revision = if hub_may_lag { self.newest_revision } else { revision };
         watcher.created_revision = Some(revision);
@@ -102,7 +102,8 @@ impl Client {
         self.finish_cancel(now, id, out);
     }
 
-    /// Records that a watch has become current or has fallen behind, and continues at `next`.
+    /// Records that a watch has caught up (`is_current`) or has fallen behind, and continues at the
+    /// revision `next`.
     fn set_watch_position_and_state(&mut self, id: WatchId, next: Revision, is_current: bool) {
         if let Some(stream) = self.streams.get_mut(&id.stream) {
             stream.set_watch_position_and_state(id.number, next, is_current);
@@ -137,7 +138,8 @@ impl Client {
         }
     }
 
-    /// Passes the hub's progress on to the caller of a stream, if the caller is waiting for it.
+    /// Passes the learner's progress notification on to the caller of a stream, if the caller is
+    /// waiting for it.
     fn on_progress(
         &mut self,
         now: Instant,
@@ -152,13 +154,13 @@ impl Client {
             return;
         };
         if revision < stream.progress_revision_min() {
-            // A watch with a later start revision was created after the request, so this progress
-            // is too low.
+            // A watch with a later start revision was created after the progress request, so this
+            // revision is too low to report.
             stream.ask_progress_again();
             return;
         }
-        // A later request may need a higher revision. The earlier request still gets its notice
-        // now, or a caller that asks often would never get one.
+        // A later progress request may need a higher revision, and then stays pending. Still answer
+        // the earlier request now, or a caller that asks often would never get a notice.
         stream.progress = if revision < stream.awaited_progress_revision {
             Progress::Wanted
         } else {

@@ -17,10 +17,11 @@ pub(super) struct Watcher {
     pub(super) watch: Watch,
     /// The start revision that the caller requested, if any.
     pub(super) start_revision: Option<Revision>,
-    /// The next revision to deliver. A current watch also advances with the hub's announcements,
-    /// which [`Watcher::position`] adds. For a watch without a start revision, this is `None` until
-    /// a hub has created the watch.
+    /// The next revision to deliver. A watch that has caught up may be further along, which
+    /// [`Watcher::position`] takes into account. For a watch without a start revision, this is
+    /// `None` until a learner has created the watch.
     pub(super) next_revision: Option<Revision>,
+    /// Whether the watch gets each new revision as it is applied, and no longer reads the history.
     is_caught_up: bool,
     /// The revision in the watch's [`Notice::Created`]. `None` until that notice is sent.
     pub(super) created_revision: Option<Revision>,
@@ -51,9 +52,8 @@ impl Watcher {
         }
     }
 
-    /// Returns the first revision whose events have not been passed to the caller. `announced`
-    /// applies only to a current watch, because a watch that is catching up has not received those
-    /// events.
+    /// Returns the first revision whose events have not been passed to the caller. The learner has
+    /// sent everything through `announced`, but only to the watches that have caught up.
     pub(super) fn position(&self, announced: Revision) -> Option<Revision> {
         let follows_announcements = self.is_caught_up || planted(Bug::AnnounceToAll);
         self.next_revision
@@ -75,19 +75,19 @@ impl Watcher {
 pub(super) enum Progress {
     /// No request is pending.
     NotWanted,
-    /// A request is pending, and must still be sent to the hub.
+    /// A request is pending, and must still be sent to the learner.
     Wanted,
-    /// The request has been sent to the hub.
+    /// The request has been sent to the learner.
     Asked,
 }
 
-/// A revision of which only some pieces have been passed to the caller.
+/// A large revision that is sent in pieces, of which only some have been passed to the caller.
 #[derive(Debug)]
 struct PartlyDeliveredRevision {
     /// The number of the watch that receives the pieces.
     watch_number: u64,
     revision: Revision,
-    /// Roughly how many bytes the hub holds for this revision.
+    /// Roughly how many bytes the learner keeps in memory for this revision.
     bytes: u64,
     /// The notices that must wait until after the last piece.
     deferred_notices: Vec<Notice>,
@@ -97,13 +97,17 @@ struct PartlyDeliveredRevision {
 #[derive(Debug)]
 pub(super) struct Stream {
     id: StreamId,
+    /// Whether the stream ends when no learner can reach a quorum.
     pub(super) needs_leader: bool,
+    /// The stream's watches, by their numbers.
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    /// How many of the `watchers` are current.
+    /// How many of the `watchers` have caught up.
     caught_up_count: usize,
     /// No watch is due for a [`Notice::Quiet`] before this time.
     next_idle_notice_at: Option<Instant>,
+    /// The flow control of this stream.
     pub(super) credit: Credit,
+    /// The state of the caller's request for a progress notification.
     pub(super) progress: Progress,
     /// The lowest revision that satisfies the caller's latest progress request.
     pub(super) awaited_progress_revision: Revision,
@@ -146,7 +150,8 @@ impl Stream {
         true
     }
 
-    /// Records that a watch has become current or has fallen behind, and continues at `next`.
+    /// Records that a watch has caught up (`is_current`) or has fallen behind, and continues at the
+    /// revision `next`.
     pub(super) fn set_watch_position_and_state(
         &mut self,
         number: u64,
@@ -160,18 +165,19 @@ impl Stream {
         watcher.is_caught_up = is_current;
     }
 
-    /// Returns the number of watches, and how many of them are not current.
+    /// Returns the number of watches, and how many of them have not caught up yet.
     pub(super) fn count_watches(&self) -> (usize, usize) {
         (self.watchers.len(), self.watchers.len() - self.caught_up_count)
     }
 
-    /// Returns the number of the watch that is receiving a revision in pieces, if any.
+    /// Returns the number of the watch that is in the middle of receiving a large revision in
+    /// pieces, if any.
     pub(super) fn watch_receiving_pieces(&self) -> Option<u64> {
         self.partly_delivered.as_ref().map(|it| it.watch_number)
     }
 
-    /// Returns the size of the unfinished revision, in bytes, if the caller has read nothing for
-    /// `timeout` in the middle of it.
+    /// Returns the size of a partly delivered revision, in bytes, if the caller has read nothing
+    /// for `timeout` in the middle of it.
     pub(super) fn bytes_held_while_stalled(&self, now: Instant, timeout: Duration) -> Option<u64> {
         let is_stalled = self.credit.has_unread() && now.since(self.last_read_at) >= timeout;
         self.partly_delivered.as_ref().filter(|_| is_stalled).map(|it| it.bytes)
@@ -191,7 +197,8 @@ impl Stream {
         starts.map(Revision::previous).fold(self.highest_notified_revision, Revision::max)
     }
 
-    /// Records the caller's request for a progress of at least `least`.
+    /// Records the caller's request for a progress notification with a revision of at least
+    /// `least`.
     pub(super) fn on_ask_progress(&mut self, least: Revision) {
         if !planted(Bug::ProgressBelowAnswer) {
             self.awaited_progress_revision = self.awaited_progress_revision.max(least);
@@ -206,8 +213,8 @@ impl Stream {
         self.credit.on_read(bytes);
     }
 
-    /// Sends a notice about `revision` to the caller. In the middle of a revision, the notice is
-    /// deferred until after the last piece.
+    /// Sends a notice about `revision` to the caller. While a large revision is being delivered in
+    /// pieces, the notice is deferred until after the last piece.
     pub(super) fn notify(
         &mut self,
         now: Instant,
@@ -224,8 +231,8 @@ impl Stream {
         }
     }
 
-    /// Passes a piece to the caller, unless its watch has ended. The last piece releases the
-    /// deferred notices.
+    /// Passes a piece of a large revision to the caller, unless its watch has ended. After the last
+    /// piece, sends the notices that were deferred meanwhile.
     pub(super) fn on_piece(
         &mut self,
         now: Instant,
@@ -255,7 +262,8 @@ impl Stream {
         }
     }
 
-    /// Sends [`Notice::Quiet`] for each current watch that has had no notice for its interval.
+    /// Sends [`Notice::Quiet`] for each watch that has caught up, and has had no notice for its
+    /// interval.
     pub(super) fn notify_idle_watches(
         &mut self,
         now: Instant,
@@ -263,16 +271,16 @@ impl Stream {
         out: &mut Vec<Effect>,
     ) {
         let is_early = self.next_idle_notice_at.is_none_or(|at| now < at);
-        // No notice may come between pieces. And these notices use no credit, so they would pile up
-        // for a caller that is not reading.
+        // No notice may come between the pieces of a large revision. And flow control does not
+        // count `Quiet` notices, so they would pile up for a caller that is not reading.
         if is_early || self.partly_delivered.is_some() || self.credit.has_unread() {
             return;
         }
         self.next_idle_notice_at = None;
         for (&number, watcher) in &mut self.watchers {
             let is_due = watcher.idle_notice_due_at().is_some_and(|at| at <= now);
-            // Skip a watch that is beyond `announced`: it starts in the future, or was moved from a
-            // hub that was further ahead.
+            // Skip a watch that is beyond the revision that the learner has `announced`. Such a
+            // watch starts in the future, or was moved from a learner that was further ahead.
             let is_reached = || {
                 watcher.position(announced) == Some(announced.next())
                     && watcher.created_revision <= Some(announced)
@@ -288,8 +296,9 @@ impl Stream {
         }
     }
 
-    /// Updates the position of each watch after the connection to the hub is lost, so that the next
-    /// hub can resume there. `announced` is the lost hub's last announcement.
+    /// Updates the position of each watch after the connection to the learner is lost, so that the
+    /// next learner can resume there. `announced` is the revision through which the lost learner
+    /// had sent all events.
     pub(super) fn on_channel_lost(&mut self, announced: Revision) {
         for watcher in self.watchers.values_mut() {
             watcher.next_revision = watcher.position(announced);
@@ -303,8 +312,8 @@ impl Stream {
         }
     }
 
-    /// Sends a pending progress request again at the next flush, because the hub has lost it or its
-    /// minimum revision has changed.
+    /// Makes the next flush send a pending progress request again, because the learner has lost it
+    /// or its minimum revision has changed.
     pub(super) fn ask_progress_again(&mut self) {
         if self.progress == Progress::Asked {
             self.progress = Progress::Wanted;

@@ -14,8 +14,9 @@ use crate::types::planted::{Bug, planted};
 use crate::watch::{FromHub, History};
 
 impl Hub {
-    /// Reads one page of the history for all watches whose position lies in it. Returns `true` if
-    /// the page was postponed because it has more than `changes_max` changes.
+    /// Reads one page of past revisions, and sends it to all watches whose next revision lies in
+    /// that page. Returns `true` if the page was postponed because it has more than `changes_max`
+    /// changes.
     pub(super) fn catch_up_by_one_page(
         &mut self,
         changes_max: usize,
@@ -30,13 +31,13 @@ impl Hub {
             }
             !self.mark_caught_up_if_complete(key, out)
         });
-        // Go round-robin through the positions, so that a watch that is far behind does not hold up
-        // the others.
+        // Go round-robin through the watches' next revisions, so that a watch that is far behind
+        // does not hold up the others.
         let positions = readers.iter().map(|(next, _)| *next);
         let later = positions.clone().filter(|next| *next > self.history_page_end).min();
         let Some(from) = later.or_else(|| positions.min()) else { return false };
-        // Each page has a fixed cost for each reader, so use longer pages when there are many
-        // readers.
+        // Reading a page has a fixed cost for each watch that is catching up, so use longer pages
+        // when there are many such watches.
         let (end, changes) =
             history_page_end(store, from, self.settings.page_changes.max(readers.len()));
         if changes > changes_max {
@@ -54,8 +55,8 @@ impl Hub {
         false
     }
 
-    /// Makes a watch current if it has received everything through the hub's revision. Returns
-    /// whether the watch is now current.
+    /// Marks a watch as caught up if it has received everything through `self.revision`. It then
+    /// gets each new revision as that is applied. Returns whether the watch has caught up.
     pub(super) fn mark_caught_up_if_complete(
         &mut self,
         key: WatchKey,
@@ -77,8 +78,8 @@ impl Hub {
         true
     }
 
-    /// Marks a watch as catching up from `from`, or from its own start if that is later. The caller
-    /// has already removed the watch from the index of current watches.
+    /// Marks a watch as catching up from the revision `from`, or from its own start if that is
+    /// later. The watch must already have been removed from `caught_up_watches`.
     pub(super) fn mark_catching_up(
         &mut self,
         key: WatchKey,
@@ -93,7 +94,8 @@ impl Hub {
         out.push(key.stream.send(FromHub::Behind(key.id(), watcher.next_revision)));
     }
 
-    /// Returns the watches that are catching up and have credit, with their positions.
+    /// Returns the watches that are catching up and that flow control allows to receive more, each
+    /// with its next revision.
     fn watches_ready_to_catch_up(&self) -> Vec<(Revision, WatchKey)> {
         let streams =
             self.streams_to_flush.iter().filter_map(|key| self.streams.get_key_value(key));
@@ -108,8 +110,8 @@ impl Hub {
         readers.collect()
     }
 
-    /// Sends the page from `from` up to `self.history_page_end` to `readers`. Returns the readers
-    /// that had enough credit for the whole page.
+    /// Sends the revisions from `from` up to `self.history_page_end` to the watches in `readers`.
+    /// Returns those that flow control allowed to receive all of them.
     fn send_history_page(
         &mut self,
         store: &impl History,
@@ -127,8 +129,8 @@ impl Hub {
             if revision >= self.history_page_end || index.is_empty() {
                 break;
             }
-            // Each previous version costs a lookup, so fetch them only for a revision that matches
-            // a watch.
+            // Finding the previous version of a key costs a lookup, so do that only for a revision
+            // that matches a watch.
             if entries.iter().any(|entry| index.contains(entry.key().as_bytes())) {
                 let changes = Arc::new(store.with_previous(revision, entries));
                 for stopped in self.send_revision(&changes, &mut index, out) {

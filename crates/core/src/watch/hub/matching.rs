@@ -1,5 +1,5 @@
-//! Sends one revision to the watches that it matches. Current watches and watches that are catching
-//! up get their events through this same code.
+//! Sends one revision to the watches that it matches. This code serves both new revisions and past
+//! ones that a watch is catching up on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,9 @@ use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, length_as_u64};
 struct SelectedEvents {
     /// The positions of the selected events within the revision.
     positions: Vec<usize>,
-    /// The credit that the selected events use, in bytes.
+    /// The size of the selected events, which is charged to the stream's flow control.
     bytes: u64,
+    /// Whether the watch wants the previous version of each key too.
     with_previous: bool,
 }
 
@@ -26,15 +27,16 @@ struct SelectedEvents {
 struct EventsMessage {
     /// The events, by their position within the revision.
     matches: BTreeMap<usize, Match>,
+    /// For each stream, the bytes that this message uses of its flow-control credit.
     charges: BTreeMap<StreamId, u64>,
 }
 
 impl Hub {
-    /// Sends a revision to the watches in `index`: whole if their credit allows it, and otherwise
-    /// in pieces.
+    /// Sends a revision to the watches in `index`. It is sent whole if the stream's flow control
+    /// allows that many bytes, and otherwise in pieces.
     ///
-    /// Returns the watches whose streams can take neither. They have been removed from `index`, and
-    /// must continue at this revision.
+    /// Returns the watches whose streams cannot take even a piece. They have been removed from
+    /// `index`, and must continue at this revision.
     pub(super) fn send_revision(
         &mut self,
         changes: &Arc<Changes>,
@@ -49,13 +51,14 @@ impl Hub {
             let can_start_revision = stream.can_start_revision(&self.settings);
             let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
             if !can_start_revision {
-                // The stream has too little credit for a piece, or is busy with another transfer.
+                // Flow control does not allow even one piece, or the stream is still sending
+                // another revision in pieces.
                 watcher.next_revision = changes.revision;
                 stopped.push(key);
                 continue;
             }
-            // The transfer delivers the whole revision, so the watch is not behind. Undo its
-            // removal by `select_events_and_charge`.
+            // The watch will get this whole revision in pieces, so it does not fall behind. Put it
+            // back into `index`, from which `select_events_and_charge` has removed it.
             index.insert(&watcher.watch.keys, key);
             let (transfer, piece) =
                 Transfer::begin(key.number, &watcher.watch, changes, &self.settings);
@@ -66,9 +69,9 @@ impl Hub {
         stopped
     }
 
-    /// Selects the events for each watch, and charges its stream. Also returns the watches whose
-    /// events exceed the credit. Those are removed from `index` at once, so that a deletion of a
-    /// million keys is not matched against them a million times.
+    /// Selects the events for each watch, and deducts their size from the bytes that its stream may
+    /// receive. Also returns the watches whose events do not fit. Those are removed from `index` at
+    /// once, so that a deletion of a million keys is not matched against them a million times.
     fn select_events_and_charge(
         &mut self,
         changes: &Changes,
@@ -96,8 +99,8 @@ impl Hub {
                     selection.bytes += cost;
                     selection.with_previous = with_previous;
                 } else {
-                    // A watch gets all its events of a revision or none, so refund what was charged
-                    // so far.
+                    // A watch gets all its events of a revision or none. So drop those selected so
+                    // far, and give their bytes back to the stream.
                     index.remove(&watcher.watch.keys, key);
                     stream.credit_bytes += selections.remove(&key).map_or(0, |it| it.bytes);
                     too_large.push(key);
@@ -108,7 +111,8 @@ impl Hub {
     }
 }
 
-/// Sends one message on each channel. An event that matches several watches is included only once.
+/// Sends the selected events in one message for each client node. An event that matches several
+/// watches is included only once.
 fn send_unsplit_events(
     events: &[Event],
     selections: BTreeMap<WatchKey, SelectedEvents>,

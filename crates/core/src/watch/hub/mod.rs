@@ -1,8 +1,8 @@
-//! The learner's end of the watches.
+//! The *hub*, which is the learner's end of the watches.
 //!
 //! The hub runs in the learner's task, so it must never wait for a caller or buffer events for one.
-//! A watch whose stream has no credit only keeps its position, and later catches up from the
-//! history.
+//! If flow control stops a stream, its watches only keep their positions, and later catch up from
+//! the history.
 //!
 //! `index` finds the watches for a key, and `matching` sends them a revision, either whole or in
 //! pieces through a `transfer`. `catch_up` reads the history, and `rounds` tracks the confirmations
@@ -27,7 +27,7 @@ use crate::kv::Changes;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, Revision};
 
-/// Inputs of a hub.
+/// The inputs of a `Hub`, which serves the watches at a learner.
 #[derive(Debug)]
 pub enum Input {
     /// A client node has opened a channel.
@@ -37,59 +37,62 @@ pub enum Input {
     /// A message has arrived.
     Received(ChannelId, ToHub),
     /// The learner has applied a revision. Revisions must arrive in order. A snapshot or an import
-    /// leaves a gap, after which all watches catch up from the history.
+    /// skips revisions, after which all watches catch up from the history.
     Applied(Changes),
     /// The linearizable read that [`Effect::Confirm`] requested has completed.
     Confirmed,
 }
 
-/// An action that the hub asks the I/O layer to perform.
+/// An action that a `Hub` asks the I/O layer to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message. If that fails, close the channel: it must not lose a message.
     Send(ChannelId, FromHub),
-    /// Begin a linearizable read, retry it until it succeeds, and then report [`Input::Confirmed`].
-    /// The hub requests only one such read at a time.
+    /// Check that the learner is up to date: begin a linearizable read, retry it until it succeeds,
+    /// and then report [`Input::Confirmed`]. Only one such read is requested at a time.
     Confirm,
 }
 
 /// The watches that one learner serves.
 ///
-/// The host calls [`Hub::step`] for each input and [`Hub::tick`] at the [`Hub::deadline`], then
-/// [`Hub::flush`], and carries out the effects in order. The store that it passes to `flush` must
-/// contain every revision that was reported as [`Input::Applied`].
+/// The I/O layer calls [`Hub::step`] for each input and [`Hub::tick`] at the [`Hub::deadline`],
+/// then [`Hub::flush`], and carries out the effects in order. The store that it passes to `flush`
+/// must contain every revision that was reported as [`Input::Applied`].
 ///
 /// The hub stores nothing durably. If it fails, the client nodes recreate their watches elsewhere.
 #[derive(Debug)]
 pub struct Hub {
     settings: Settings,
-    /// The current watches have been sent all their events through this revision.
+    /// The watches that have caught up have been sent all their events through this revision.
     revision: Revision,
     channels: BTreeMap<ChannelId, Channel>,
     streams: BTreeMap<StreamKey, Stream>,
     /// The watches that have caught up, and so receive each new revision as it is applied.
     caught_up_watches: WatchIndex<WatchKey>,
-    /// The streams that the next flush must visit. A stream that only waits for credit is not
-    /// included.
+    /// The streams that the next flush must visit. A stream that only waits for a flow-control
+    /// grant is not included.
     streams_to_flush: BTreeSet<StreamKey>,
     /// The first revision after the most recently read page of the history.
     history_page_end: Revision,
+    /// The linearizable reads that confirm that the learner is up to date.
     quorum_rounds: QuorumRounds,
+    /// When to request the next of the periodic linearizable reads.
     next_heartbeat_at: Instant,
 }
 
-/// What the hub has reported to one client node.
+/// What this learner has reported to one connected client node.
 #[derive(Debug)]
 struct Channel {
-    /// The next quorum round whose completion is reported to this client node. A round that began
-    /// before the node connected does not count.
+    /// The number of the next linearizable read whose success is reported to this client node, as
+    /// proof that the learner is up to date. A read that began before the node connected does not
+    /// count.
     next_round_to_confirm: QuorumRound,
-    /// The last revision that was announced.
+    /// The last revision through which the client node was told that all events have been sent.
     announced_revision: Revision,
 }
 
 impl Hub {
-    /// A hub without channels.
+    /// Creates a hub to which no client node is connected yet.
     ///
     /// # Panics
     /// When `piece_bytes` or `page_changes` is zero.
@@ -110,8 +113,8 @@ impl Hub {
         }
     }
 
-    /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
-    /// call [`Hub::flush`].
+    /// Handles one input, and appends what the I/O layer must do to `out`. When no more inputs
+    /// wait, call [`Hub::flush`].
     pub fn step(&mut self, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Connected(id) => {
@@ -132,8 +135,8 @@ impl Hub {
         }
     }
 
-    /// Ends a round of inputs: creates requested watches, lets watches catch up by one page, and
-    /// replies to progress requests.
+    /// Call this after a batch of inputs. Creates the requested watches, sends one page of the
+    /// history to the watches that are catching up, and replies to progress requests.
     ///
     /// # Panics
     /// When `store` is older than a revision that was reported as [`Input::Applied`].
@@ -199,8 +202,9 @@ impl Hub {
         let stream = self.streams.entry(key).or_default();
         match message {
             ToHub::Create { id, watch, from } => {
-                // A watch without a start revision begins at the hub's revision. That must include
-                // every acknowledged write, so the watch waits for a new quorum round.
+                // A watch without a start revision begins at the learner's current revision, which
+                // must include every acknowledged write. So the watch waits for a new linearizable
+                // read.
                 let round = if from.is_some() {
                     QuorumRound::default()
                 } else {
@@ -236,7 +240,8 @@ impl Hub {
         }
     }
 
-    /// Sends a newly applied revision to the current watches. Those without credit fall behind.
+    /// Sends a newly applied revision to the watches that have caught up. A watch that flow control
+    /// stops must catch up again later.
     fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
         assert!(changes.revision > self.revision, "the hub gets each revision once");
         self.skip_to_revision(changes.revision.previous(), out);
@@ -256,8 +261,9 @@ impl Hub {
         }
     }
 
-    /// Advances to `revision` without having seen its changes. If that leaves a gap, all current
-    /// watches must catch up from the history, which ends them if the gap is compacted.
+    /// Advances to `revision` without having seen its changes. If any revision is skipped, all
+    /// watches must catch up from the history. That ends them if the skipped revisions are
+    /// compacted.
     fn skip_to_revision(&mut self, revision: Revision, out: &mut Vec<Effect>) {
         if revision > self.revision && !planted(Bug::CurrentAcrossSnapshot) {
             self.mark_all_catching_up(out);
@@ -271,11 +277,12 @@ impl Hub {
         }
     }
 
-    /// Sends `Confirmed` to each channel after a round has completed.
+    /// Sends `Confirmed` to each client node after a linearizable read has shown that the learner
+    /// is up to date.
     ///
-    /// Between rounds, sends `Announced` only if a compaction has passed the last announced
+    /// Between those reads, sends `Announced` only if a compaction has passed the last announced
     /// revision. Without that, a failover would resume the client's watches at a compacted
-    /// position, and end them.
+    /// revision, and end them.
     fn announce_revision_to_clients(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         let ended = self.quorum_rounds.last_completed();
         for (&id, channel) in &mut self.channels {
@@ -292,8 +299,8 @@ impl Hub {
         }
     }
 
-    /// Creates the requested watches of a stream in order, up to the first that still waits for its
-    /// quorum round.
+    /// Creates the requested watches of a stream in order. Stops at the first that still waits for
+    /// a quorum to confirm that the learner is up to date.
     fn create_watches(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let ended = self.quorum_rounds.last_completed();
         while let Some(stream) = self.streams.get_mut(&key)
@@ -312,8 +319,8 @@ impl Hub {
         }
     }
 
-    /// Replies to a stream's progress request once all its events have been sent, and the hub has
-    /// reached the requested revision.
+    /// Replies to a stream's progress request once all its events have been sent, and the learner
+    /// has reached the requested revision.
     fn reply_to_progress_request(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&key) else { return };
         let is_current = stream.has_sent_all_events() || planted(Bug::ProgressOvertakes);

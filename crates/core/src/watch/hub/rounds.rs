@@ -1,7 +1,8 @@
-//! The quorum rounds with which a hub confirms that its learner is up to date, one at a time.
+//! Numbers the *quorum rounds*: the linearizable reads that confirm that a learner is up to date,
+//! so that it can serve watches. Only one runs at a time.
 
-/// The number of a round. The first round has number 1, so the default, 0, counts as completed from
-/// the start.
+/// The number of a linearizable read that confirms that the learner is up to date. The first has
+/// number 1, so the default, 0, counts as completed from the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct QuorumRound(u64);
 
@@ -11,7 +12,7 @@ impl QuorumRound {
     }
 }
 
-/// The last round that was requested, the last that has begun, and the last that has completed.
+/// Tracks the numbered linearizable reads (rounds) that confirm that the learner is up to date.
 #[derive(Debug, Default)]
 pub(super) struct QuorumRounds {
     highest_requested: QuorumRound,
@@ -20,14 +21,15 @@ pub(super) struct QuorumRounds {
 }
 
 impl QuorumRounds {
-    /// Requests a round that begins after this call, and returns its number. The round in progress
-    /// does not qualify, because it may have missed a write.
+    /// Requests a linearizable read that begins after this call, and returns its number. The read
+    /// in progress does not qualify, because it may have missed a write.
     pub(super) const fn request_new_round(&mut self) -> QuorumRound {
         self.highest_requested = self.last_begun.next();
         self.highest_requested
     }
 
-    /// Begins a round if one is requested and none is in progress. Returns whether a round began.
+    /// Begins the next linearizable read, if one is requested and none is in progress. Returns
+    /// whether one began.
     pub(super) fn begin_if_requested(&mut self) -> bool {
         let begins =
             self.highest_requested > self.last_begun && self.last_begun == self.last_completed;
@@ -37,12 +39,12 @@ impl QuorumRounds {
         begins
     }
 
-    /// Records that the round in progress has completed.
+    /// Records that the linearizable read in progress has completed.
     pub(super) const fn complete_running_round(&mut self) {
         self.last_completed = self.last_begun;
     }
 
-    /// The last round that has completed.
+    /// The number of the last linearizable read that has completed.
     pub(super) const fn last_completed(&self) -> QuorumRound {
         self.last_completed
     }

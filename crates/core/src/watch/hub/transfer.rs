@@ -1,4 +1,4 @@
-//! Cuts one revision into pieces for one watch.
+//! Splits a revision that is too large to send at once into pieces, for one watch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) struct Transfer {
     unsent_values: VecDeque<Bytes>,
 }
 
-/// Lets pieces share the memory of a value.
+/// Exposes an entry's value as bytes, so that `Bytes` can share its memory without a copy.
 struct SharedValue(Entry);
 
 impl AsRef<[u8]> for SharedValue {
@@ -32,7 +32,8 @@ impl AsRef<[u8]> for SharedValue {
 }
 
 impl Transfer {
-    /// Begins a transfer to the watch with this number. Also returns the first piece.
+    /// Begins to send the revision `changes` in pieces to the watch with this `number`. Also
+    /// returns the first piece.
     pub(super) fn begin(
         number: u64,
         watch: &Watch,
@@ -78,8 +79,8 @@ impl Transfer {
         self.unsent_values.is_empty() && self.next_event_position == self.changes.events.len()
     }
 
-    /// Returns the next piece. It has at most `bytes_max` bytes, except for an outline with a
-    /// longer key.
+    /// Returns the next piece of the revision. It has at most `bytes_max` bytes, unless it is the
+    /// header of an event whose key alone is longer.
     pub(super) fn next_piece(&mut self, bytes_max: u64) -> Piece {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         if let Some(value) = self.unsent_values.front_mut() {
@@ -97,7 +98,8 @@ impl Transfer {
         if !events.is_empty() {
             return Piece::Events(events);
         }
-        // No whole event fits, so send the next event as an outline, followed by its values.
+        // No whole event fits, so send the next event without its values (`Outline`). The values
+        // follow in later pieces.
         let Some(event) = self.peek_next_event() else { return Piece::End };
         self.advance_to_wanted_event(self.next_event_position + 1);
         let outline = Outline::of(&event);
@@ -111,7 +113,7 @@ impl Transfer {
         self.changes.events.get(self.next_event_position).map(|event| self.watch.view(event))
     }
 
-    /// Moves to the first wanted event from `start` on.
+    /// Moves to the first event at or after the position `start` that matches the watch.
     fn advance_to_wanted_event(&mut self, start: usize) {
         let rest = self.changes.events.get(start..).unwrap_or_default();
         self.next_event_position =

@@ -2,8 +2,8 @@
 //!
 //! Ballots and votes mean something only among the acceptors of one epoch, so most messages are
 //! valid only if sender and receiver are in the same epoch. Such a message first updates the shared
-//! state, whatever the phase is. Then one table selects its handler. The remaining messages are how
-//! nodes find the epoch in the first place, or come from nodes that need not know it.
+//! state, whatever the phase is. Then one `match` selects its handler. The remaining messages are
+//! how nodes find the epoch in the first place, or come from nodes that need not know it.
 
 use super::preparing::Preparing;
 use super::promises::PromisePage;
@@ -31,8 +31,9 @@ impl Phase {
     ) {
         let transition = match message {
             ToProposer::Submit { session, number, commands } => {
-                // A gateway serves all epochs of its cluster, and knows none until it has heard
-                // from a leader.
+                // Accept commands from any epoch of this cluster, or with no epoch. A gateway,
+                // which submits its callers' commands, knows no epoch until it has heard from a
+                // leader.
                 if epoch.is_none_or(|theirs| shared.cluster.is_own_cluster(&theirs)) {
                     self.on_submit(shared, now, (from, number), session, commands, out);
                 }
@@ -43,7 +44,8 @@ impl Phase {
             ToProposer::Identity(identity) => self.on_identity(shared, now, identity, out),
             ToProposer::Epoch(theirs) => self.on_epoch(shared, from, theirs, out),
             ToProposer::Joins => {
-                // A learner that wants to join can only prevent a new cluster from being formed.
+                // A learner reports that it wants to join an existing cluster, so no new cluster
+                // may be formed with it. That matters only while this proposer knows no epoch.
                 let Self::Forming(formation) = self else { return };
                 formation.on_learner_joins(shared, LearnerId(from), out)
             }
@@ -147,8 +149,9 @@ impl Phase {
                 None
             }
 
-            // A promise after the end of phase 1 is useless. The unused random timeout keeps the
-            // sequence of random numbers unchanged, on which the simulator's recorded seeds depend.
+            // A promise after the end of phase 1 is useless. A random timeout is still drawn and
+            // discarded, because the simulator's recorded seeds depend on the sequence of random
+            // numbers.
             (_, Promise { .. }) => {
                 Preparing::random_phase1_timeout(shared);
                 None
@@ -192,7 +195,8 @@ impl Phase {
                 if let Some(promised) = promised {
                     shared.leadership.observe_ballot(promised);
                     if led && nonce == UNSOLICITED_REPLY_NONCE {
-                        // This replies to a heartbeat, in place of a `HeartbeatAck`.
+                        // The acceptor has sent this `LeaderAlive` in reply to a heartbeat, in
+                        // place of a `HeartbeatAck`.
                         shared.stalls.on_ack_without_ballot(now, acceptor.node(), settings);
                     }
                 }
@@ -225,7 +229,7 @@ impl Phase {
         }
     }
 
-    /// Handles the commands of a gateway, or of a learner.
+    /// Handles the commands that a client node's gateway, or a learner, submits to be proposed.
     fn on_submit(
         &mut self,
         shared: &mut Shared,
@@ -236,20 +240,21 @@ impl Phase {
         out: &mut Vec<Effect>,
     ) {
         if !shared.submissions.register_message(source, session, out) {
-            // The message is a duplicate or was overtaken. Its commands may have been refused, and
-            // must then never be proposed.
+            // The message is a duplicate or was overtaken. This proposer may already have refused
+            // its commands, and a refused command must never be proposed.
             return;
         }
         if !session.is_by_hand() {
             let admission = self.admission(shared, now);
             shared.submissions.queue_or_refuse(source, commands, &admission, out);
         } else if let Self::Leading(leading) = self {
-            // A session that no gateway owns belongs to a learner, which expects no refusal.
+            // These commands come from a learner and not from a gateway. Learners expect no
+            // refusal, so only a leader handles their commands.
             leading.on_learner_commands(shared, now, source, commands);
         }
     }
 
-    /// Handles an acceptor's statement of its directory and its epoch.
+    /// Handles an acceptor's report of which data directory it has, and which epoch it is in.
     fn on_identity(
         &mut self,
         shared: &mut Shared,

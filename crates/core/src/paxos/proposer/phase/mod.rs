@@ -103,6 +103,8 @@ impl Phase {
         }
     }
 
+    /// Does the work that waits for the end of a batch of inputs: sends due round-trip probes, and
+    /// handles the queued commands.
     pub(super) fn flush(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         if shared.distance.is_probe_check_due(now) {
             let Shared { distance, config, cluster, random, .. } = shared;
@@ -185,7 +187,8 @@ impl Phase {
         }
     }
 
-    /// Takes the next step of a call. Returns `Ok(None)` while the call is still under way.
+    /// Takes the next step of a membership API call, such as etcd's `MemberAdd`. Returns `Ok(None)`
+    /// while the call is still under way.
     pub(super) fn advance_member_call(
         &mut self,
         shared: &mut Shared,
@@ -200,7 +203,8 @@ impl Phase {
         }
         match self {
             Self::Leading(leading) => leading.advance_member_call(shared, now, calling),
-            // A leader runs phase 1 again in each new epoch, and the call continues afterwards.
+            // A leader runs phase 1 again in each new epoch. The membership call continues after
+            // that.
             Self::Preparing(_) => Ok(None),
             Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {
                 Err(CallRefusal::NotLeader)

@@ -45,11 +45,13 @@ pub(crate) struct Preparing {
     promised_by: Tally,
     promises: Promises,
     began_at: Instant,
+    /// When to repeat the prepare request to the acceptors whose promises are incomplete.
     resend_at: Instant,
+    /// When this attempt at phase 1 times out, unless the timeout is extended.
     give_up_at: Instant,
     /// The earliest time for the next heartbeat.
     heartbeat_at: Instant,
-    /// When to check again whether a quorum of the pre-vote responders replies.
+    /// When to check again whether a quorum of the acceptors is still responsive.
     check_responders_at: Instant,
     /// How often the timeout has been extended because only the disks seemed to be slow.
     timeout_extensions: Backoff<3>,
@@ -80,14 +82,16 @@ impl Preparing {
         preparing
     }
 
-    /// Returns how long phase 1 may continue without a new page. A part of that time is random.
+    /// Returns how long phase 1 may wait for the next page of a promise. A part of that time is
+    /// random.
     pub(super) fn random_phase1_timeout(shared: &mut Shared) -> Duration {
         let timeout = shared.config.settings.timeout;
         timeout * PHASE1_WAIT_ELECTION_TIMEOUTS + shared.random.jitter(timeout)
     }
 
-    /// Returns how commands are treated during phase 1: they are queued until it ends. Only a
-    /// leader can tell that disk space is short, or that a format version cannot be put in force.
+    /// Returns how commands are treated during phase 1: they are queued until it ends. None is
+    /// refused for lack of disk space or for an unsupported format version, because only a leader
+    /// can decide that.
     pub(super) fn admission(shared: &Shared) -> Admission<'static> {
         let keys = shared.format_support(FormatVersion::KEYS, || true);
         Admission::Queue { space_shortage: None, key_value_support: keys, already_proposed: None }
@@ -101,7 +105,8 @@ impl Preparing {
         self.resend_at.min(self.give_up_at).min(self.check_responders_at)
     }
 
-    /// Shortens each wait to the longest that the new `settings` allow at the start of phase 1.
+    /// Applies new `settings` by shortening the pending timers. No timer then runs longer than it
+    /// would in a phase 1 that starts now.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
         self.resend_at = self.resend_at.min(now + settings.resend);
         self.give_up_at =
@@ -117,15 +122,16 @@ impl Preparing {
         out: &mut Vec<Effect>,
     ) -> Option<Transition> {
         let ProposerSettings { heartbeat, timeout, resend, .. } = shared.config.settings;
-        // Pre-vote responders reply without waiting for a disk. While a quorum of them replies, the
-        // promises are probably being written, and a new ballot would only wait behind them.
+        // Acceptors reply to heartbeats without waiting for a disk. While a quorum of them replies,
+        // the promises are probably being written, and a new ballot would only wait behind them.
         let missing = shared.missing_acceptors(now, &self.acceptors);
         let responsive = self.acceptors.difference(&missing).copied().collect();
         let has_quorum = shared.cluster.is_phase1_quorum(&responsive);
         let may_extend = !planted(Bug::KeepShortPhase1);
         if now >= self.give_up_at {
             if self.timeout_extensions.is_longest() && !planted(Bug::HoldElectionAgain) {
-                // An acceptor's disk hangs. Stand back, because another proposer may reach a quorum
+                // The timeout cannot be extended further, so an acceptor's disk probably hangs.
+                // Wait longer before the next attempt, because another proposer may reach a quorum
                 // without that acceptor.
                 return Some(Transition::GiveUp {
                     extra_wait: timeout * PHASE1_WAIT_ELECTION_TIMEOUTS,
@@ -144,7 +150,8 @@ impl Preparing {
         }
         if now >= self.check_responders_at {
             self.check_responders_at = now + heartbeat;
-            // A proposer without a quorum must fall silent soon, or it would block the others.
+            // A proposer without a quorum must soon stop sending heartbeats, because they keep the
+            // other proposers from starting an election.
             let is_recent = now.since(self.began_at) < timeout;
             if (has_quorum || is_recent) && may_extend && !planted(Bug::SucceedInSilence) {
                 self.send_heartbeats(now, heartbeat, out);
@@ -177,7 +184,7 @@ impl Preparing {
         if let Some(next_slot) = next_slot {
             self.next_page_slots.insert(acceptor, next_slot);
             self.request_next_page(acceptor, out);
-            // A promise may have many pages, so only silence ends phase 1.
+            // A promise may have many pages, so each page restarts the timers of phase 1.
             self.resend_at = now + shared.config.settings.resend;
             self.give_up_at = give_up_at;
         } else {
@@ -196,8 +203,9 @@ impl Preparing {
 
     /// Handles an acceptor's refusal of `ballot`, which may belong to an earlier attempt.
     pub(super) fn on_nack(&self, ballot: Ballot) -> Option<Transition> {
-        // Acceptors refuse a prepare request only because they have promised a higher ballot. Let
-        // the other proposer go first. The follower's random wait separates the two.
+        // Acceptors refuse a prepare request only because they have promised a higher ballot. Give
+        // up, and let the proposer of that ballot go first. The random wait before the next
+        // election keeps the two proposers from competing again.
         (ballot == self.ballot).then_some(Transition::GiveUp { extra_wait: Duration::ZERO })
     }
 
@@ -207,8 +215,9 @@ impl Preparing {
         (ballot >= self.ballot).then_some(Transition::FollowLeader(ballot))
     }
 
-    /// Restarts the timeout, and sends heartbeats to the pre-vote responders. Without them, the
-    /// other proposers would start elections of their own, and a long phase 1 would never finish.
+    /// Restarts the timeout of phase 1, and sends heartbeats to the acceptors. The heartbeats make
+    /// the acceptors report a live leader in pre-votes. Otherwise the other proposers would start
+    /// elections of their own, and a long phase 1 would never finish.
     pub(super) fn extend_timeout_and_send_heartbeats(
         &mut self,
         shared: &mut Shared,
@@ -236,8 +245,9 @@ impl Preparing {
         out: &mut Vec<Effect>,
     ) -> (Election, Option<Epoch>) {
         let ballot = self.ballot;
-        // In a cluster that was restored from a backup, the first slot holds a command that makes
-        // the revisions jump ahead. Propose that command unless the slot has a value already.
+        // In a cluster that was restored from a backup, the first slot holds a command that skips
+        // revisions, so that none is reused. Propose that command unless the slot has a value
+        // already.
         let jump = Jump::of(shared.cluster.epoch()).filter(|_| !planted(Bug::LeadWithoutJump));
         if let Some((slot, jump)) = jump {
             let batch = jump.batch(shared.config.me.node(), shared.config.clock_ms(now));
@@ -280,7 +290,8 @@ impl Preparing {
         }
     }
 
-    /// Sends a heartbeat to each pre-vote responder, at most once in each `interval`.
+    /// Sends a heartbeat to the part of each acceptor that answers pre-votes, at most once in each
+    /// `interval`.
     fn send_heartbeats(&mut self, now: Instant, interval: Duration, out: &mut Vec<Effect>) {
         if now < self.heartbeat_at {
             return;

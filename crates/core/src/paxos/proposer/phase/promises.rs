@@ -16,8 +16,12 @@ use crate::types::{AcceptorId, Ballot, Batch, Epoch, Quorum, Slot, Tally};
 pub(super) struct PromisePage {
     pub(super) from_slot: Slot,
     pub(super) accepted: Vec<Accepted>,
+    /// The first slot of the next page, or `None` if this is the last page.
     pub(super) next_slot: Option<Slot>,
+    /// The acceptor has discarded its votes through this slot, because those slots are chosen.
     pub(super) trimmed_slot: Slot,
+    /// The slots in which a ballot that an operator wrote by hand has overwritten a vote for a real
+    /// leader, each with the ballot of that leader.
     pub(super) replaced_leader_ballots: Vec<(Slot, Ballot)>,
 }
 
@@ -30,7 +34,8 @@ pub(super) struct Promises {
     /// For each slot, the highest ballot of a real leader that any acceptor has accepted there.
     /// Ballots that an operator has written by hand are left out.
     leader_ballots: BTreeMap<Slot, Ballot>,
-    /// The highest slot that any acceptor has trimmed. Every slot through it is chosen.
+    /// The highest slot through which any acceptor has discarded (trimmed) its votes. Every slot
+    /// through it is chosen.
     trimmed_through: Slot,
 }
 
@@ -66,8 +71,8 @@ impl Promises {
         for accepted in page.accepted {
             match self.highest_accepted.get_mut(&accepted.slot) {
                 Some((highest, voters)) if highest.ballot == accepted.ballot => {
-                    // An operator can give acceptors different values under one ballot. Those votes
-                    // must not add up to a quorum.
+                    // An operator can send accept requests by hand, and so give acceptors different
+                    // values under one ballot. Those votes must not add up to a quorum.
                     if highest.batch == accepted.batch {
                         voters.insert(acceptor);
                     }
@@ -87,8 +92,9 @@ impl Promises {
         self.highest_accepted.entry(proposal.slot).or_insert((proposal, Tally::default()));
     }
 
-    /// Returns the first slot that no reporting acceptor has trimmed. A leader must propose nothing
-    /// below it, because the votes that reveal the chosen values may be gone there.
+    /// Returns the first slot whose votes no reporting acceptor has discarded (trimmed). A leader
+    /// must propose nothing below it, because the votes that reveal the chosen values may be gone
+    /// there.
     pub(super) fn first_untrimmed_slot(&self) -> Slot {
         self.trimmed_through.next()
     }

@@ -1,8 +1,9 @@
 //! Replaces one phase with the next.
 //!
 //! Ending a phase leaves obligations behind. A leader must tell the gateways which commands may
-//! still be chosen, and a proposer that will not lead soon must return its queue. So a handler
-//! never replaces its own phase. It returns a [`Transition`], and this module does the rest.
+//! still be chosen, and a proposer that will not lead soon must refuse its queued commands. So a
+//! handler never replaces its own phase. It returns a [`Transition`], and this module does the
+//! rest.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::types::{Ballot, Instant, Membership, Role};
 /// A handler's request to end its phase.
 #[derive(Debug)]
 pub(crate) enum Transition {
-    /// The formation has found the epoch. Become a follower in it.
+    /// The proposer has found or formed its first epoch. Become a follower in that epoch.
     Adopt(Membership),
     /// The leader seems to be gone. Begin a pre-vote.
     Ask,
@@ -36,7 +37,8 @@ pub(crate) enum Transition {
     StepDown(StepDown),
     /// Stop leading, and begin phase 1 with a new ballot at once. The queue is kept.
     PrepareAgain(StepDown),
-    /// The leader has sent its resignation. Shut down, or follow the successor.
+    /// This proposer has resigned as the leader. Shut down if that was requested, and otherwise
+    /// follow the successor.
     Resigned,
     /// This later epoch has begun. Continue in it.
     NextEpoch(Membership),
@@ -58,8 +60,10 @@ impl Phase {
             Transition::Ask => *self = Self::Asking(Asking::start(shared, now, out)),
             Transition::Prepare => {
                 let mut preparing = Preparing::start(shared, now, out);
-                // When the leader's link breaks, the proposers ask one after the other. On slow
-                // disks, the next one would ask before the promises are written, and interrupt.
+                // After the link to the leader breaks, the proposers start pre-votes one after the
+                // other. Send heartbeats at once, so that the next pre-vote fails. On slow disks,
+                // it would otherwise succeed before the promises are written, and interrupt this
+                // phase 1.
                 if shared.leadership.on_pre_vote_won() && !planted(Bug::SucceedInSilence) {
                     preparing.extend_timeout_and_send_heartbeats(shared, now, out);
                 }
@@ -80,7 +84,7 @@ impl Phase {
             }
             Transition::FollowLeader(ballot) => {
                 let is_new_leader = Some(ballot) > shared.leadership.followed_leader();
-                // Record the leader first, so that the gateways are redirected to it.
+                // Record the new leader first, so that the refusals of the queued commands name it.
                 shared.leadership.on_heartbeat(now, ballot);
                 self.step_down_if_leading(shared, now, StepDown::Deposed(ballot), out);
                 self.become_follower(shared, now, out);
@@ -129,8 +133,8 @@ impl Phase {
         }
     }
 
-    /// Becomes a follower, and returns the commands that were queued for this proposer's own
-    /// leadership.
+    /// Becomes a follower. Refuses the queued commands, because this proposer will not propose
+    /// them.
     fn become_follower(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         shared.refuse_queued(now, out);
         if shared.is_shutting_down {
@@ -168,7 +172,8 @@ impl Phase {
         out.push(Effect::Left);
     }
 
-    /// Ends the formation with the first epoch that this proposer knows.
+    /// Ends the phase `Forming`, and becomes a follower in the first epoch that this proposer
+    /// knows.
     fn adopt_epoch(
         &mut self,
         shared: &mut Shared,
@@ -181,7 +186,8 @@ impl Phase {
             unreachable!("an epoch is adopted once, while forming")
         };
         shared.set_epoch(membership, out);
-        // Only now can the identities that have arrived be compared with the epoch.
+        // Acceptors may have reported their data directories before the epoch was known. Check
+        // those reports against the epoch now.
         for identity in formation.identities() {
             if let Some(later) = shared.reconcile_acceptor_identity(now, identity, out) {
                 self.enter_epoch(shared, now, later, out);
@@ -218,7 +224,8 @@ impl Phase {
         } else if let Some(succession) = shared.cluster.epoch().succession
             && !shared.may_lead()
         {
-            // This proposer's machine has no vote in the new epoch.
+            // This proposer's machine has no voting acceptor in the new epoch, so it may not lead.
+            // Ask another proposer to take over.
             shared.appoint_successor(None, succession.ballot, out);
             self.become_follower(shared, now, out);
         } else {

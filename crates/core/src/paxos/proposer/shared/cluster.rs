@@ -25,6 +25,7 @@ pub(crate) struct Cluster {
     readable_formats: BTreeMap<NodeId, FormatVersion>,
     /// The current epoch. `None` until the proposer has found or formed one.
     membership: Option<Membership>,
+    /// Limits how often this proposer replies to a node that is in another epoch.
     epoch_announcer: EpochAnnouncer,
 }
 
@@ -43,7 +44,7 @@ impl Cluster {
 
     pub(super) fn on_link_down(&mut self, node: NodeId) {
         self.connected.remove(&node);
-        // The node may come back with another binary.
+        // The node may reconnect with another version of paxosd, which reads other formats.
         self.readable_formats.remove(&node);
     }
 
@@ -121,8 +122,8 @@ impl Cluster {
         )
     }
 
-    /// Returns the first slot that the current epoch can decide. It follows the seal, which is the
-    /// slot that ended the previous epoch.
+    /// Returns the first slot that the current epoch can decide: the slot after the command that
+    /// ended the previous epoch.
     pub(crate) fn first_slot_of_epoch(&self) -> Slot {
         if planted(Bug::PrepareBelowSeal) {
             return Slot::FIRST;
@@ -140,8 +141,8 @@ impl Cluster {
         self.quorum().is_phase1(tally)
     }
 
-    /// Returns whether `node` runs on a voting machine. Only such a node may lead. If the epoch has
-    /// no table of machines, this is true of every node.
+    /// Returns whether `node` runs on a machine whose acceptor votes. Only such a node may lead. If
+    /// the epoch does not list its machines, this is true of every node.
     pub(crate) fn is_on_voting_machine(&self, node: NodeId) -> bool {
         let epoch = self.known_membership().map(Membership::epoch);
         let Some(epoch @ Epoch { machines: Some(table), .. }) = epoch else { return true };
@@ -167,8 +168,8 @@ impl Cluster {
     /// every learner. The leader sends the chosen values to the other learners.
     ///
     /// Callers wait for this learner, so a learner near the leader is preferred. The next choice is
-    /// a learner of the epoch, because one that joined later may be far away. Returns `None`, so
-    /// that all learners count, if the leader cannot reach them all.
+    /// a learner that the epoch names, because one that joined later may be far away. Returns
+    /// `None` if the leader cannot reach every learner. Then each learner counts the votes itself.
     ///
     /// # Panics
     /// If no epoch is known.
@@ -190,10 +191,12 @@ impl Cluster {
         self.readable_formats.get(&node).copied()
     }
 
-    /// Returns the highest format version that all other voting members, proposers and learners can
-    /// read, and that the settings allow. A node without a link is assumed to read
-    /// `if_disconnected`. Nodes on machines without a vote are left out, unless they are learners
-    /// of the epoch. Returns `None` without an epoch, or without any such node.
+    /// Returns the highest format version that the other acceptors, proposers and learners can all
+    /// read, and that the settings allow. Returns `None` without an epoch, or without any other
+    /// node.
+    ///
+    /// A disconnected node is assumed to read `if_disconnected`. Nodes on non-voting machines are
+    /// ignored, except for the learners that the epoch names.
     pub(crate) fn highest_common_format(
         &self,
         config: &ProposerConfig,

@@ -1,11 +1,12 @@
 //! Measures the round trips to the acceptors, and adapts the leader's batching to them.
 //!
-//! The leader saves messages in three ways: it sends to the spare acceptors later, it lets a single
-//! learner count the votes, and it lets writes share slots. Between zones or regions, each of these
-//! savings costs up to a round trip, so the leader gives them up there (ADR 0070).
+//! The leader saves messages in three ways: it defers requests to the acceptors beyond a quorum, it
+//! lets a single learner count the votes, and it lets writes share slots. Between zones or regions,
+//! each of these savings costs up to a round trip, so the leader gives them up there (ADR 0070).
 //!
-//! A probe is an `IsLeaderAlive` request, which a pre-vote responder answers without waiting for
-//! its disk. Safety depends on none of this: it only changes when messages are sent, and to whom.
+//! A *probe* measures one round trip. It is an `IsLeaderAlive` request, which an acceptor answers
+//! without waiting for its disk. Safety depends on none of this: it only changes when messages are
+//! sent, and to whom.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +18,13 @@ use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant};
 
-/// The time between two probes of one acceptor, unless the last probe was unexpectedly slow.
+/// The time between two round-trip probes of one acceptor, unless the last probe was unexpectedly
+/// slow.
 const PROBE_PERIOD: Duration = Duration::from_secs(5);
 
-// A setting adapts only while it has its default value. Any other value is the operator's choice.
+// The defaults of the settings `spare_delay`, `batch_bytes_min` and `window_slots`. Each adapts to
+// the measured round trips only while it has its default value. Any other value is the operator's
+// choice.
 const DEFAULT_SPARE_DELAY: Duration = Duration::from_millis(5);
 const DEFAULT_BATCH_BYTES_MIN: usize = 16 << 10;
 const DEFAULT_WINDOW_SLOTS: usize = 8;
@@ -29,8 +33,9 @@ const DEFAULT_WINDOW_SLOTS: usize = 8;
 /// round trip, up to this many slots.
 const ADAPTIVE_WINDOW_SLOTS_MAX: u8 = 32;
 
-/// An acceptor counts as far away only if the time to choose a slot is at most this many round
-/// trips to that acceptor. If it is longer, the disks dominate and the distance hardly matters.
+/// An acceptor counts as far away only if the network accounts for much of the time to choose a
+/// slot. That time must be at most this many round trips to the acceptor. If it is longer, the
+/// disks dominate and the distance hardly matters.
 const FAR_SLOT_TIME_ROUND_TRIPS_MAX: u32 = 4;
 
 /// A timeout is extended by the measured round trip, but by no more than this. For a longer round
@@ -43,21 +48,23 @@ const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct AcceptorDistances {
     is_measuring: bool,
     probes: BTreeMap<AcceptorId, RoundTripProbe>,
-    /// When to check next whether a probe is due on any path.
+    /// When to check next whether a round-trip probe is due for any acceptor.
     next_probe_check_at: Instant,
-    /// The time from a proposal to its quorum without load: one round trip and one disk sync.
+    /// The time from proposing a slot until it is chosen, without load: one round trip and one disk
+    /// sync.
     time_to_choose_slot: RecentMinimum,
     /// The round trip to the nearest phase-2 quorum.
     quorum_round_trip: Duration,
-    /// Whether any acceptor is far.
+    /// Whether any acceptor is far away, judging by its round-trip time.
     is_any_acceptor_far: bool,
-    /// Whether every quorum contains a far acceptor.
+    /// Whether every quorum contains an acceptor that is far away, judging by its round-trip time.
     is_quorum_far: bool,
 }
 
 /// The measurements of the round trip to one acceptor.
 #[derive(Debug, Default)]
 struct RoundTripProbe {
+    /// The shortest of the recent round trips.
     round_trip: RecentMinimum,
     /// The round trip of the last probe, until it is collected for the metrics.
     unreported_round_trip: Option<Duration>,
@@ -66,7 +73,8 @@ struct RoundTripProbe {
     next_probe_at: Instant,
     /// How many extra probes in a row have followed an unexpectedly slow probe.
     extra_probes_in_a_row: u32,
-    /// No extra probe is sent before this time.
+    /// A slow round trip normally triggers an extra probe at once. After a false alarm, no extra
+    /// probe is sent before this time.
     no_extra_probe_before: Instant,
 }
 
@@ -85,8 +93,8 @@ impl AcceptorDistances {
         &self,
         cluster: &Cluster,
     ) -> impl Iterator<Item = (AcceptorId, Duration)> {
-        // A few slow probes may only show that a machine was busy while it started, so a long round
-        // trip is reported only once there are enough samples.
+        // A few slow samples may only show that a machine was busy while it started, so a long
+        // round trip is reported only once there are enough samples.
         self.connected_round_trips(cluster).filter_map(|(id, samples)| {
             let least = samples.provisional_min()?;
             (least < FAR_ROUND_TRIP_MIN || least == samples.confirmed_min_or_zero())
@@ -94,19 +102,21 @@ impl AcceptorDistances {
         })
     }
 
-    /// Returns the round trip of each acceptor's last probe, if it is new since the last call.
+    /// Returns the round-trip times that were measured since the last call, at most one for each
+    /// acceptor.
     pub(crate) fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
         self.probes
             .iter_mut()
             .filter_map(|(id, probe)| Some((*id, probe.unreported_round_trip.take()?)))
     }
 
-    /// Returns whether every quorum contains a far acceptor.
+    /// Returns whether every quorum contains an acceptor with a long round-trip time.
     pub(crate) fn is_quorum_far(&self) -> bool {
         self.is_quorum_far && !planted(Bug::IgnoreDistance)
     }
 
-    /// Returns how much longer than its timeout a proposer waits for the replies of a quorum.
+    /// Returns the time that a proposer adds to its timeout when it waits for the replies of a
+    /// quorum. That is the measured round trip, up to a limit.
     pub(crate) fn extra_timeout_for_round_trip(&self) -> Duration {
         if planted(Bug::ElectOnlyNearby) {
             return Duration::ZERO;
@@ -144,18 +154,19 @@ impl AcceptorDistances {
         }
     }
 
-    /// Records the time from the proposal of a slot to its quorum, measured without load.
+    /// Records the time from proposing a slot until it was chosen, measured without load.
     pub(crate) fn record_slot_time(&mut self, elapsed: Duration) {
         self.time_to_choose_slot.add(elapsed);
     }
 
-    /// Returns whether it is time to call [`Self::send_probes`]. Heartbeats wake every proposer
-    /// regularly, so probes need no deadline of their own.
+    /// Returns whether it is time to call [`Self::send_probes`], which measures round trips. This
+    /// needs no timer of its own, because heartbeats wake every proposer regularly.
     pub(crate) fn is_probe_check_due(&self, now: Instant) -> bool {
         self.is_measuring && self.next_probe_check_at <= now
     }
 
-    /// Sends the probes that are due. `heartbeat` is the interval between two heartbeats.
+    /// Sends a request to each acceptor whose round trip is due to be measured. `heartbeat` is the
+    /// interval between two heartbeats.
     pub(crate) fn send_probes(
         &mut self,
         now: Instant,
@@ -170,7 +181,8 @@ impl AcceptorDistances {
         self.probes.retain(|id, _| acceptors.contains(id));
         self.next_probe_check_at = now + heartbeat / 2;
         for &id in acceptors {
-            // Delay the first probe on a link: a machine that starts is busy, and would seem far.
+            // Delay the first measurement on a new link. A machine is busy while it starts, so it
+            // would reply slowly and seem far away.
             let next_probe_at = now + PROBE_PERIOD / 10;
             let probe = self
                 .probes
@@ -193,8 +205,8 @@ impl AcceptorDistances {
         }
     }
 
-    /// Handles the reply of a pre-vote responder, which may be the reply to a probe. `is_busy` says
-    /// whether this proposer leads under load.
+    /// Handles an acceptor's `LeaderAlive` reply, and records the round trip if it answers a probe.
+    /// `is_busy` says whether this proposer leads under load.
     pub(crate) fn on_reply(
         &mut self,
         now: Instant,
@@ -211,8 +223,9 @@ impl AcceptorDistances {
         let elapsed = now.since(sent_at);
         probe.next_probe_at = sent_at + PROBE_PERIOD;
         probe.unreported_round_trip = Some(elapsed);
-        // Under load, a probe waits for the CPUs. That must not make a near acceptor seem far,
-        // because the additional messages would only add to the load.
+        // Under load, a probe waits for the CPUs, so ignore its time for an acceptor that is known
+        // to be near. If that acceptor seemed far, the leader would send more messages, and add to
+        // the load.
         if !is_busy
             || probe.round_trip.provisional_min().is_none_or(|least| least >= FAR_ROUND_TRIP_MIN)
         {
@@ -221,7 +234,7 @@ impl AcceptorDistances {
         self.update_far_flags(cluster);
     }
 
-    /// Decides from the samples whether any acceptor, and whether the nearest quorum, is far.
+    /// Recomputes `is_any_acceptor_far` and `is_quorum_far` from the round-trip samples.
     fn update_far_flags(&mut self, cluster: &Cluster) {
         let mut round_trips: Vec<Duration> = self
             .connected_round_trips(cluster)
@@ -230,7 +243,8 @@ impl AcceptorDistances {
         round_trips.sort_unstable();
         let time_to_choose_slot = self.time_to_choose_slot.confirmed_min_or_zero();
         let is_far = |was_far: bool, round_trip: Option<Duration>| {
-            // Hysteresis: once far, a round trip counts one and a half times.
+            // Hysteresis: if the distance was far before, weight the round trip by 1.5, so that the
+            // flag does not flap.
             let halves = if was_far && !planted(Bug::FlapWithDistance) { 3 } else { 2 };
             round_trip.is_some_and(|round_trip| {
                 let weighted = round_trip * halves / 2;
@@ -255,9 +269,9 @@ impl AcceptorDistances {
 
 impl RoundTripProbe {
     /// Adds a round-trip sample. If it is unexpectedly slow, an extra probe is due at once, so that
-    /// a real change of the distance is confirmed quickly. After a false alarm, extra probes are
-    /// suspended for one `PROBE_PERIOD` for each one that was sent. So jitter at most doubles the
-    /// number of probes.
+    /// a real change of the distance is confirmed quickly. If the extra probes turn out to be a
+    /// false alarm, each of them suspends further extra probes for one `PROBE_PERIOD`. So jitter at
+    /// most doubles the number of probes.
     fn add_sample(&mut self, now: Instant, elapsed: Duration) {
         let is_unexpected = |known: Duration| {
             elapsed >= FAR_ROUND_TRIP_MIN && (known < FAR_ROUND_TRIP_MIN || elapsed >= known * 2)

@@ -3,12 +3,14 @@
 use crate::kv::NamedQuota;
 use crate::types::{Listing, Role};
 
-/// The nodes and the quota that the local configuration file names.
+/// The nodes and the key-value store's quota, as the local configuration file sets them.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
-    /// The nodes that the file lists now. `None` until `Proposer::set_file` is called.
+    /// The nodes that the configuration file lists now. `None` until `Proposer::set_file` is
+    /// called.
     listing: Option<Listing>,
-    /// The nodes that the file listed at the start, and whether its proposers have changed since.
+    /// The nodes that the configuration file listed at startup, and whether it lists other
+    /// proposers now.
     listing_at_start: Option<(Listing, bool)>,
     quota: NamedQuota,
 }
@@ -18,7 +20,8 @@ impl ConfigFile {
         self.listing
     }
 
-    /// Returns the nodes that the file listed at the start, if it lists other proposers now.
+    /// Returns the nodes that the configuration file listed at startup, if it lists other proposers
+    /// now.
     pub(super) fn initial_listing_if_proposers_differ(&self) -> Option<Listing> {
         let (initial, proposers_differ) = self.listing_at_start?;
         proposers_differ.then_some(initial)

@@ -19,7 +19,8 @@ pub(crate) struct Leadership {
     followed_leader: Option<(Ballot, Instant)>,
     /// When the link to the leader broke. Cleared when a leader is heard or a pre-vote succeeds.
     leader_link_lost_at: Option<Instant>,
-    /// When this proposer last gave up its leadership because of a refusal or a learner's request.
+    /// When this proposer last stepped down as the leader, because an acceptor refused its ballot
+    /// or a learner made it repeat phase 1.
     deposed_at: Option<Instant>,
 }
 
@@ -33,8 +34,9 @@ impl Leadership {
         self.highest_round = self.highest_round.max(ballot.round);
     }
 
-    /// Returns a new ballot above every ballot seen so far. Its round is at least the time of day,
-    /// so a proposer that has just restarted usually outbids ballots that it has never seen.
+    /// Returns a new ballot above every ballot seen so far. Its round is at least the wall-clock
+    /// time in milliseconds, so a proposer that has just restarted usually outbids ballots that it
+    /// has never seen.
     pub(crate) fn next_ballot(&mut self, now: Instant, config: &ProposerConfig) -> Ballot {
         let clock_ms = if planted(Bug::ReuseBallot) { 0 } else { config.clock_ms(now) };
         self.highest_round = clock_ms.max(self.highest_round.saturating_add(1));
@@ -77,7 +79,8 @@ impl Leadership {
         self.leader_link_lost_at = None;
     }
 
-    /// Stops following the leader with `ballot`, or any earlier leader.
+    /// Handles the resignation of the leader with `ballot`. Forgets the followed leader, unless
+    /// that has a higher ballot.
     pub(crate) fn on_resign(&mut self, ballot: Ballot) {
         self.followed_leader.take_if(|(followed_leader, _)| *followed_leader <= ballot);
     }

@@ -1,4 +1,5 @@
-//! Tracks how far the log is chosen, and which settings the log has put in force.
+//! Tracks how far the log is chosen, and which replicated settings are active, such as the format
+//! version.
 //!
 //! A proposer has no disk and applies no commands, so it depends on the learners for these facts.
 //! Their reports can arrive late or out of order, and a learner can be far behind. So a report
@@ -15,13 +16,15 @@ pub(crate) struct LogState {
     /// The first slot whose value a learner could not determine. The next phase 1 must cover it,
     /// even though it is chosen.
     first_unresolved_slot: Option<Slot>,
-    /// The format version in force. `None` until a learner has reported it.
+    /// The cluster's active format version. `None` until a learner has reported it.
     format: Option<FormatVersion>,
-    /// The newest reported quota of the keys, with the slot of that report.
+    /// The newest quota of the key-value store that a learner has reported, with the slot of that
+    /// report.
     quota: Option<(Slot, Quota)>,
     /// The highest slot that a learner has reported as delivered.
     reported_delivered_through: Slot,
-    /// The last record of the configuration file in the slots through `reported_delivered_through`.
+    /// The log's record of which configuration file was last applied, as of the slot
+    /// `reported_delivered_through`.
     file_record: Option<FileRecord>,
 }
 
@@ -34,7 +37,8 @@ impl LogState {
         self.format
     }
 
-    /// Returns the quota in force, if a learner has reported it for `slot` or a later slot.
+    /// Returns the key-value store's quota, if a learner has reported it for `slot` or a later
+    /// slot.
     pub(crate) fn quota_reported_since(&self, slot: Slot) -> Option<Quota> {
         let (reported_at, quota) = self.quota?;
         (reported_at >= slot).then_some(quota)
@@ -52,8 +56,9 @@ impl LogState {
         self.chosen_through = self.chosen_through.max(slot);
     }
 
-    /// Records a learner's report that it has delivered every slot through `slot`, with the format
-    /// version, quota and configuration file that are in force at that slot.
+    /// Records a learner's report that it has applied every slot through `slot`. The report
+    /// includes the format version, the quota and the last applied configuration file as of that
+    /// slot.
     pub(crate) fn on_delivered(
         &mut self,
         slot: Slot,
@@ -85,10 +90,12 @@ impl LogState {
         self.first_unresolved_slot = Some(slot);
     }
 
+    /// Returns whether phase 1 must still cover a slot whose value a learner could not determine.
     pub(crate) const fn has_unresolved_slot(&self) -> bool {
         self.first_unresolved_slot.is_some()
     }
 
+    /// Forgets the slot that `mark_unresolved_from` has recorded.
     pub(crate) const fn clear_unresolved_slot(&mut self) {
         self.first_unresolved_slot = None;
     }

@@ -53,13 +53,14 @@ use crate::types::{
 /// An acceptor counts as missing when it has not replied for this many election timeouts.
 const ACCEPTOR_MISSING_AFTER_TIMEOUTS: u32 = 3;
 
-/// The state that outlives the phases. Every handler of a phase borrows it.
+/// The state that a proposer keeps in every phase, whether it follows, campaigns or leads. Every
+/// handler of a phase borrows it.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: ProposerConfig,
     pub(crate) file: ConfigFile,
-    /// By how much the system clock has been adjusted since the start. The timestamps of batches
-    /// follow the adjustment, and ballots do not.
+    /// By how much the system clock has been adjusted since the proposer started. This is added to
+    /// the timestamps of batches, but not to the time from which ballots are made.
     pub(crate) clock_adjustment_ms: i64,
     /// Whether this proposer has been told to shut down.
     pub(crate) is_shutting_down: bool,
@@ -69,25 +70,31 @@ pub(crate) struct Shared {
     // between `high_water` and `voters`. Keep the names and the order of these two fields.
     /// The highest ballot and slot that each acceptor has replied with in this epoch.
     pub(crate) high_water: HighWaterMarks,
+    /// Which acceptors reply, and which of them cannot vote.
     pub(crate) voters: Voters,
+    /// The measured round trips to the acceptors.
     pub(crate) distance: AcceptorDistances,
     pub(crate) disk_space: DiskSpace,
     pub(crate) leadership: Leadership,
+    /// Recent pauses of busy processes, which lengthen the election timeout.
     pub(crate) stalls: Stalls,
     pub(crate) log: LogState,
+    /// The learners that could not determine the value of a slot from the votes.
     pub(crate) stuck_learners: StuckLearners,
+    /// The commands that wait for a slot.
     pub(crate) submissions: Submissions,
+    /// What this proposer remembers of earlier membership changes.
     pub(crate) change_history: ChangeHistory,
 }
 
 /// Whether commands that need a certain format version can be proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FormatSupport {
-    /// The version is in force.
+    /// The version is active in the cluster.
     InForce,
-    /// The version may be in force in a moment, so the commands should wait.
+    /// The version may become active in a moment, so the commands should wait.
     Expected,
-    /// The version is not in force, and the leader cannot put it in force.
+    /// The version is not active, and the leader cannot activate it.
     Unavailable,
 }
 
@@ -149,7 +156,8 @@ impl Shared {
         self.change_history.forget_abandoned_change();
     }
 
-    /// Returns how long the leader, or its quorum, may be silent.
+    /// Returns the election timeout: how long followers wait for a heartbeat, and how long the
+    /// leader waits for its quorum's replies.
     pub(crate) fn election_timeout(&self, now: Instant) -> Duration {
         self.stalls.election_timeout(now, &self.config.settings)
     }
@@ -159,7 +167,8 @@ impl Shared {
         self.leadership.leader_heard_within(now, self.election_timeout(now))
     }
 
-    /// Returns whether this proposer may start phase 1. Only a machine that votes may lead.
+    /// Returns whether this proposer may start phase 1. It may lead only if the acceptor on its
+    /// machine votes.
     pub(crate) fn may_lead(&self) -> bool {
         self.cluster.is_on_voting_machine(self.config.me.node())
     }
@@ -212,7 +221,8 @@ impl Shared {
         self.leaderless_reject_reason(now, quorum.acceptors(), quorum.phase1())
     }
 
-    /// Returns why there is no leader, given that an election takes `need` of `acceptors`.
+    /// Returns the reason for refusing commands while there is no leader. That is `NoQuorum` if
+    /// fewer than `need` of the `acceptors` are responsive, and otherwise `NotLeader`.
     pub(crate) fn leaderless_reject_reason(
         &self,
         now: Instant,
@@ -227,7 +237,8 @@ impl Shared {
         RejectReason::NotLeader { leader: None }
     }
 
-    /// Returns the queued commands to their gateways, because this proposer will not propose them.
+    /// Refuses all queued commands and notifies their senders, because this proposer will not
+    /// propose them.
     pub(crate) fn refuse_queued(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if !self.submissions.queue().is_empty() {
             let reason = self.reject_reason(now);
@@ -235,15 +246,16 @@ impl Shared {
         }
     }
 
-    /// Returns the highest format version that all nodes can read, if it is not in force yet.
+    /// Returns the highest format version that all nodes can read, if that is above the active
+    /// version.
     pub(crate) fn format_to_raise_to(&self) -> Option<FormatVersion> {
         let in_force = self.log.format()?;
         let readable = self.cluster.highest_common_format(&self.config, FormatVersion::FIRST);
         readable.filter(|version| *version > in_force)
     }
 
-    /// Returns whether commands that need `version` can be proposed. While the version is not in
-    /// force, `is_expected` says whether it may be soon.
+    /// Returns whether commands that need the format `version` can be proposed. While that version
+    /// is not active, `is_expected` says whether it may be soon.
     pub(crate) fn format_support(
         &self,
         version: FormatVersion,
@@ -260,9 +272,10 @@ impl Shared {
         if is_expected { FormatSupport::Expected } else { FormatSupport::Unavailable }
     }
 
-    /// Returns this proposer's configuration file, together with the version of the file that the
-    /// log last recorded. Returns `None` if the epoch or the file is not known yet, or if the epoch
-    /// has a table of machines, which supersedes the recorded file.
+    /// Returns the nodes in this proposer's configuration file, together with the log's record of
+    /// the file that was last applied. Returns `None` if the epoch or the configuration file is not
+    /// known yet. Also returns `None` if the epoch lists its machines itself, which supersedes that
+    /// record.
     pub(crate) fn known_file(&self) -> Option<KnownFile> {
         let membership = self.cluster.known_membership()?;
         if membership.epoch().machines.is_some() {
@@ -277,11 +290,11 @@ impl Shared {
         })
     }
 
-    /// Checks that an acceptor is in the current epoch, with the directory that the epoch names.
-    /// If it is not, sends it the epoch and stops counting on its votes.
+    /// Checks that an acceptor is in the current epoch, and has the data directory that the epoch
+    /// records for it. If not, sends it the epoch and stops counting on its votes.
     ///
-    /// Returns the acceptor's epoch if that is later than the current one. The caller must enter
-    /// it.
+    /// Returns the acceptor's epoch if that is later than the current one. The caller must then
+    /// switch to that epoch.
     #[must_use]
     pub(crate) fn reconcile_acceptor_identity(
         &mut self,
@@ -289,7 +302,7 @@ impl Shared {
         identity: &Identity,
         out: &mut Vec<Effect>,
     ) -> Option<Membership> {
-        // A proposer that has left before it found the epoch has nothing to compare with.
+        // A proposer that has shut down before it found an epoch has nothing to compare with.
         let membership = self.cluster.known_membership()?;
         let their_epoch = identity.epoch.as_ref().filter(|_| identity.active);
         if let Some(later) = their_epoch.filter(|theirs| membership.precedes(theirs)) {
@@ -298,8 +311,8 @@ impl Shared {
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
         if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
-            // The acceptor is not a member, and does not believe that it is one because of an
-            // outdated epoch. So there is nothing to correct.
+            // The acceptor is not a member of the current epoch, and is not still in an earlier
+            // epoch either. So there is nothing to correct.
             return None;
         }
         let is_first_epoch = membership.id().number == 1;
@@ -308,15 +321,16 @@ impl Shared {
         let has_lost_directory = !membership.epoch().names(acceptor, identity.storage);
         if !has_lost_directory && (has_joined || is_first_epoch && !asks_to_rejoin) {
             self.voters.mark_voting(acceptor);
-            // The acceptor may have joined with an old copy of its directory. The reminder lets it
-            // notice that it has forgotten votes.
+            // The acceptor may have joined with an old copy of its data directory. Send it the
+            // highest ballot and slot that it has reported before, so that it notices any forgotten
+            // votes.
             out.extend(
                 self.high_water.reminder_for(acceptor).filter(|_| has_joined).map(Effect::Send),
             );
             return None;
         }
-        // Send the epoch only once per connection. The acceptor replies with its identity again,
-        // so the exchange would never end.
+        // Send the epoch only once per connection. The acceptor replies to the epoch with another
+        // `Identity`, so the exchange would otherwise never end.
         if self.voters.mark_non_voting(now, acceptor, asks_to_rejoin, has_lost_directory) {
             if is_first_epoch {
                 let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
@@ -334,8 +348,9 @@ impl Shared {
         None
     }
 
-    /// Sends a `message` about the epoch, if there is one. A message that lets an acceptor join the
-    /// epoch is followed by a reminder of that acceptor's earlier replies.
+    /// Sends `message`, which announces or requests an epoch, unless it is `None`. If it lets an
+    /// acceptor join the epoch, also reminds that acceptor of its earlier replies, so that it
+    /// notices lost votes.
     pub(crate) fn send_epoch_with_reminder(
         &self,
         message: Option<Outbound>,

@@ -1,9 +1,9 @@
 //! The commands that wait for a slot, and how they are packed into batches.
 //!
-//! A backlog of writes must not make leases expire. So the queue has two lanes: lease renewals and
-//! the learners' ticks, which advance the time of the leases, overtake the writes. Renewals and
-//! ticks share one lane, first in, first out, so the time of the leases never runs ahead of a
-//! renewal that has arrived.
+//! A backlog of writes must not make leases expire. So the queue has two lanes, and the urgent lane
+//! overtakes the writes. It holds lease renewals and *ticks*, the commands with which learners
+//! advance the lease clock. The lane is first in, first out, so the lease clock never runs ahead of
+//! a renewal that has arrived.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,13 +22,15 @@ pub(crate) type MessageId = (NodeId, u64);
 /// The id of a command, with the message that contained it. A refusal must name that message.
 pub(crate) type SubmissionId = (MessageId, CommandId);
 
-/// A queue with two lanes. The limits on commands and bytes apply to each lane separately.
+/// A queue of commands with two lanes: one for urgent commands, and one for writes. The limits on
+/// commands and bytes apply to each lane separately.
 ///
 /// Callers check [`Self::contains`] before they push, so that a gateway's retry is not queued
 /// twice.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// Lease renewals and the commands of learners.
+    /// The commands that overtake writes: lease renewals, and the commands that learners submit,
+    /// for example to advance the lease clock.
     urgent_lane: Lane,
     /// All other commands.
     write_lane: Lane,
@@ -37,7 +39,9 @@ pub(crate) struct Queue {
     is_write_lane_starved: bool,
     /// The ids of the commands in both lanes.
     ids: BTreeSet<CommandId>,
+    /// The maximum number of commands in each lane.
     commands_max: usize,
+    /// The maximum total size of the commands in each lane.
     bytes_max: usize,
 }
 
@@ -52,7 +56,8 @@ struct Lane {
 pub(crate) struct PackedBatch {
     pub(crate) batch: Batch,
     pub(crate) submission_ids: Vec<SubmissionId>,
-    /// The bytes that count against the leader's window. Urgent commands do not count.
+    /// The size of the batch's writes, which counts against the leader's limit on bytes in flight.
+    /// Urgent commands do not count.
     pub(crate) write_bytes: usize,
 }
 
@@ -89,7 +94,8 @@ impl Queue {
 
     /// Returns whether enough is queued to open another slot while `in_flight` slots are in flight.
     /// That takes `batch_bytes_min` bytes for each slot in flight, or a full batch, or a full
-    /// queue. While `window` is too full for the next write, one urgent command is enough.
+    /// queue. While the flow-control `window` is too full for the next write, one urgent command is
+    /// enough.
     ///
     /// A slot costs about the same for one command as for forty, and acceptors sync one slot after
     /// the other, so a small second slot mostly waits for their disks. Holding a slot back on a
@@ -142,8 +148,8 @@ impl Queue {
     }
 
     /// Removes the next batch from the queue: urgent commands, and then the writes that fit into
-    /// `window`. Only the first command of a batch may exceed `bytes_max`. If a batch has no space
-    /// for both lanes, the lanes take turns.
+    /// the flow-control `window`. Only the first command of a batch may exceed `bytes_max`. If
+    /// urgent commands fill a whole batch, the next batch is reserved for writes.
     ///
     /// `timestamp_ms` supplies the batch's timestamp, and is called only if a command may append
     /// values.

@@ -1,7 +1,7 @@
 //! Tracks which nodes are short of disk space, so that the leader can refuse commands in time.
 //!
 //! The leader first refuses only commands that add data. Deletions, lease renewals and the like
-//! continue until the reserves are used up too. Ticks, which advance the time of the leases, stop
+//! continue until the disk space that is reserved for them is used up too. The lease clock stops
 //! together with renewals, so no lease expires for lack of space.
 
 use std::collections::BTreeMap;
@@ -14,11 +14,11 @@ use crate::kv::Request;
 use crate::paxos::message::Space;
 use crate::types::{Command, Instant, NodeId, Operation, Tally};
 
-/// How long a report of a shortage is valid. It must expire, because the report that the shortage
-/// is over may be lost.
+/// How long a node's report that it is short of disk space stays valid. Reports must expire,
+/// because the message that the shortage is over may be lost.
 const SHORTAGE_REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
-/// The nodes that are short of space, each with the level and the time of its last report.
+/// The nodes that are short of disk space, each with the severity and the time of its last report.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpace(BTreeMap<NodeId, (Space, Instant)>);
 
@@ -30,14 +30,15 @@ impl DiskSpace {
         });
     }
 
-    /// Returns whether any node has reported a shortage on its disk, as opposed to a full journal.
+    /// Returns whether any node has reported that its disk is short of space. A report that only
+    /// the node's journal is full does not count.
     pub(crate) fn has_disk_shortage(&self) -> bool {
         self.0.values().any(|(space, _)| *space != Space::JournalFull)
     }
 
-    /// Returns whether, without the members whose shortage has reached `level`, too few acceptors
-    /// or too few learners are left for a majority. Disconnected members do not count towards that
-    /// majority.
+    /// Returns whether a lack of disk space leaves no majority of the acceptors, or of the
+    /// learners, that can store commands. A member cannot store them if its shortage has reached
+    /// `level`, or if it is disconnected.
     pub(crate) fn does_shortage_block_majority(
         &self,
         now: Instant,

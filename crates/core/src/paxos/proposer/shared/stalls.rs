@@ -15,26 +15,30 @@ use crate::types::{Ballot, Instant, NodeId};
 /// A timer that fires at least this late shows that the process was stalled.
 const STALL_DURATION_MIN: Duration = Duration::from_millis(20);
 
-/// A longer silence than this is a real outage, and does not make the timeout grow.
+/// A gap between heartbeats that is longer than this is a real outage, and does not make the
+/// election timeout grow.
 const STALL_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// The timeout grows at most by this factor, and at most to [`GROWN_TIMEOUT_MAX`].
+/// After stalls, the election timeout grows at most by this factor, and at most to
+/// [`GROWN_TIMEOUT_MAX`].
 const TIMEOUT_GROWTH_FACTOR_MAX: u32 = 4;
 
-/// The limit of a grown timeout. A failover must still finish before the gateways consider
-/// themselves cut off.
+/// The upper limit of an election timeout that has grown after stalls. A failover must still finish
+/// before the client nodes consider themselves cut off from the leader.
 const GROWN_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// The configured timeout applies again after this much time without a long silence.
+/// A grown election timeout returns to its configured value after this much time without a long gap
+/// between heartbeats.
 const GROWN_TIMEOUT_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The stalls that a proposer has noticed, and the election timeout that follows from them.
+/// The short pauses of busy processes that a proposer has noticed, and the election timeout that
+/// follows from them.
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
     /// The ballot and the arrival time of the last heartbeat, or reply to a heartbeat, from each
     /// node. A node's entry is removed when its link breaks.
     last_heartbeats: BTreeMap<NodeId, (Ballot, Instant)>,
-    /// The election timeout that applies until `grown_until`.
+    /// The lengthened election timeout that applies after a stall, until `grown_until`.
     grown_timeout: Duration,
     grown_until: Instant,
     /// Whether this follower has postponed an election since the last heartbeat.
@@ -85,7 +89,8 @@ impl Stalls {
         }
     }
 
-    /// Forgets `node`, because silence on a broken link is not a stall.
+    /// Forgets the last heartbeat of `node`, so that the silence on its broken link is not mistaken
+    /// for a stalled process.
     pub(crate) fn on_link_down(&mut self, node: NodeId) {
         self.last_heartbeats.remove(&node);
     }
@@ -100,8 +105,8 @@ impl Stalls {
     }
 }
 
-/// Returns for how long the process was stalled, given that it handles at `now` a timer that was
-/// `due` earlier. Returns `None` for an ordinary delay.
+/// Returns for how long this process was stalled, judging by a timer that was `due` earlier and is
+/// handled only `now`. Returns `None` for an ordinary delay.
 pub(crate) fn stall_duration(now: Instant, due: Instant) -> Option<Duration> {
     Some(now.since(due)).filter(|late| *late >= STALL_DURATION_MIN)
 }

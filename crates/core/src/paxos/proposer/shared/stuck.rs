@@ -14,8 +14,9 @@ use crate::paxos::message::{Accepted, Outbound, ToLearner};
 use crate::paxos::proposer::Effect;
 use crate::paxos::window;
 
-/// A learner is considered stuck for this many election timeouts after its request. Meanwhile it
-/// may receive each value twice. If its links are still cut after that, it sends another request.
+/// A learner that has asked the leader to resolve a slot is considered stuck for this many election
+/// timeouts. Meanwhile the leader sends it the chosen values directly, so it may receive each value
+/// twice. If its links are still cut after that, it sends another request.
 pub(crate) const STUCK_FOR_ELECTION_TIMEOUTS: u32 = 100;
 
 /// While all acceptors are up, a learner must keep asking for the same slot for this many election
@@ -26,23 +27,25 @@ pub(crate) const SLOW_LEARNER_ELECTION_TIMEOUTS: u32 = 4;
 /// the queue of its link. The learner requests the rest again.
 pub(crate) const RECOVERED_SLOTS_SENT_MAX: usize = 256;
 
-/// The learners that have sent `ResolveSlots`, each with its last request.
+/// The learners that could not determine the value of a slot, each with its last `ResolveSlots`
+/// request to the leader.
 #[derive(Debug, Default)]
 pub(crate) struct StuckLearners(BTreeMap<LearnerId, ResolveRequest>);
 
+/// A learner's last request that the leader resolve a slot.
 #[derive(Debug)]
 struct ResolveRequest {
     /// The first slot that the learner could not determine.
     slot: Slot,
     /// When the learner first asked for this slot.
     first_asked_at: Instant,
-    /// When the learner stops being considered stuck.
+    /// When the leader stops sending the chosen values directly to the learner.
     stuck_until: Instant,
 }
 
 impl StuckLearners {
-    /// Records that `learner` has asked the leader to decide `slot`. `timeout` is the configured
-    /// election timeout.
+    /// Records that `learner` could not determine the value of `slot`, and has asked the leader to
+    /// resolve it. `timeout` is the configured election timeout.
     pub(crate) fn on_request(
         &mut self,
         now: Instant,
@@ -64,21 +67,22 @@ impl StuckLearners {
             .insert(learner, ResolveRequest { slot, first_asked_at: since, stuck_until: expires });
     }
 
-    /// Returns whether `learner` may only be slow, because it has not been asking for the same slot
-    /// for long. `timeout` is the configured election timeout.
+    /// Returns whether `learner` may be slow rather than unable to learn a slot, because it has
+    /// only recently begun to ask for that slot. `timeout` is the configured election timeout.
     pub(crate) fn may_be_slow(&self, now: Instant, learner: LearnerId, timeout: Duration) -> bool {
         self.0.get(&learner).is_some_and(|request| {
             now.since(request.first_asked_at) < timeout * SLOW_LEARNER_ELECTION_TIMEOUTS
         })
     }
 
-    /// Returns whether `learner` is still considered stuck.
+    /// Returns whether `learner` has recently reported that it cannot determine the value of a
+    /// slot.
     pub(crate) fn is_stuck(&self, now: Instant, learner: LearnerId) -> bool {
         self.0.get(&learner).is_some_and(|request| now < request.stuck_until)
     }
 
-    /// Sends the stuck learners the slots that phase 1 has found to be `chosen`, up to a limit on
-    /// slots and bytes.
+    /// Sends the slots that phase 1 has found to be `chosen` to the learners that could not
+    /// determine a slot's value. The number of slots and bytes is limited.
     pub(crate) fn send_recovered_slots(
         &self,
         now: Instant,

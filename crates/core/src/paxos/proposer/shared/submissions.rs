@@ -20,9 +20,9 @@ use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, NodeId, ProposerId, SessionId};
 
-/// A gateway is notified of an outdated message if the message's number is at least this far below
-/// the highest number seen from that gateway. A smaller gap closes by itself, because each retry
-/// has a higher number.
+/// A gateway numbers its messages, and a proposer drops those whose number is not new. The gateway
+/// is notified of that if the number is at least this far below its highest one. A smaller gap
+/// closes by itself, because each retry has a higher number.
 const MESSAGE_NUMBER_GAP_TO_NOTIFY: u64 = 8;
 
 /// How the current phase treats new commands.
@@ -47,7 +47,8 @@ pub(crate) enum Admission<'a> {
 pub(crate) struct Submissions {
     me: ProposerId,
     queue: Queue,
-    /// Requests to the key-value store that wait until their format version is in force.
+    /// Requests to the key-value store that wait until the format version with that store is
+    /// active.
     awaiting_format: Queue,
     /// The size of the longest encoded command that fits into a message and into a journal.
     command_bytes_max: usize,
@@ -93,12 +94,12 @@ impl Submissions {
         &mut self.queue
     }
 
-    /// Returns the number of commands that wait, including those that are held back.
+    /// Returns the number of waiting commands, including those that wait for a format version.
     pub(crate) fn len(&self) -> usize {
         self.queue.len() + self.awaiting_format.len()
     }
 
-    /// Returns whether any command is held back until its format version is in force.
+    /// Returns whether any command is held back until the format version that it needs is active.
     pub(crate) fn has_commands_awaiting_format(&self) -> bool {
         !self.awaiting_format.is_empty()
     }
@@ -118,8 +119,9 @@ impl Submissions {
             && !planted(Bug::TakeMessageTwice)
         {
             if newest - number >= MESSAGE_NUMBER_GAP_TO_NOTIFY && !session.is_by_hand() {
-                // The gateway may have been rolled back to an earlier state. Only the gateway can
-                // tell whether it has sent that many messages, so send it the newest number.
+                // The number is far too low, so the gateway may have been rolled back to an earlier
+                // state. Only the gateway can check that, so send it the highest number seen from
+                // it.
                 let notice = ToGateway::Abandoned {
                     proposer: self.me,
                     number: newest,
@@ -144,7 +146,8 @@ impl Submissions {
     ) {
         let (shortage, keys, proposed) = match admission {
             Admission::Refuse(reason) => {
-                // An empty message is refused too: that is how a gateway asks for the reason.
+                // A message without commands is refused too. A gateway sends such a message to
+                // learn why this proposer refuses commands.
                 let ids = commands.iter().map(|it| it.id).collect();
                 return self.send_refusal(source, ids, reason.clone(), out);
             }
@@ -197,8 +200,8 @@ impl Submissions {
         }
     }
 
-    /// Queues or refuses the commands that were held back, unless their format version is still
-    /// expected.
+    /// Queues or refuses the commands that wait for a format version. Does nothing while that
+    /// version is still expected to become active.
     pub(crate) fn release_commands_awaiting_format(
         &mut self,
         admission: &Admission<'_>,

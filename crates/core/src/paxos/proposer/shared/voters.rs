@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::types::{AcceptorId, Instant};
 
-/// What the acceptors' replies have shown. An acceptor's entries are dropped when its link breaks.
+/// Which acceptors reply, and which of them cannot vote. An acceptor's entries are dropped when its
+/// link breaks.
 #[derive(Debug, Default)]
 pub(crate) struct Voters {
     /// When each acceptor last replied, to any request.
@@ -17,20 +18,23 @@ pub(crate) struct Voters {
     non_voting: BTreeMap<AcceptorId, NonVoting>,
 }
 
-/// An acceptor that has not joined the epoch, or has a different directory than the epoch names.
+/// An acceptor that cannot vote: it has not joined the epoch, or its data directory is not the one
+/// that the epoch records for it.
 #[derive(Debug, Clone, Copy)]
 struct NonVoting {
-    /// When this was first noticed, or when the last attempt to readmit the acceptor began.
+    /// When the acceptor was first found unable to vote, or when the last attempt to readmit it
+    /// began.
     waiting_since: Instant,
     /// Whether the acceptor has lost its votes, and asks to become a voter again.
     asks_to_rejoin: bool,
-    /// Whether the acceptor has lost the directory that the epoch names, and so cannot vote in this
-    /// epoch.
+    /// Whether the acceptor has lost the data directory with which it is a member, and so cannot
+    /// vote in this epoch.
     has_lost_directory: bool,
 }
 
 impl Voters {
-    /// Returns whether `acceptor` can vote. That is assumed until its identity shows otherwise.
+    /// Returns whether `acceptor` can vote. That is assumed until it reports a wrong data directory
+    /// or epoch.
     pub(crate) fn can_vote(&self, acceptor: AcceptorId) -> bool {
         !self.non_voting.contains_key(&acceptor)
     }
@@ -46,7 +50,8 @@ impl Voters {
         self.can_vote(acceptor) && replied_at.is_some_and(|&at| now.since(at) <= timeout)
     }
 
-    /// Returns whether `acceptor` has lost the directory that the epoch names.
+    /// Returns whether `acceptor` has lost the data directory with which it is a member of the
+    /// epoch.
     pub(crate) fn has_lost_directory(&self, acceptor: AcceptorId) -> bool {
         self.non_voting.get(&acceptor).is_some_and(|it| it.has_lost_directory)
     }
@@ -74,8 +79,9 @@ impl Voters {
         self.replied_at.insert(acceptor, now);
     }
 
-    /// Records a promise. Only a member promises, so an acceptor that seemed to be wiped has been
-    /// able to read its journal after all.
+    /// Records a promise from `acceptor`. If the acceptor seemed to have lost its data directory,
+    /// marks it as voting again. Only a member promises, so it has been able to read its journal
+    /// after all.
     pub(crate) fn on_promise(&mut self, acceptor: AcceptorId) {
         if self.has_lost_directory(acceptor) {
             self.mark_voting(acceptor);
@@ -104,8 +110,8 @@ impl Voters {
             .is_none()
     }
 
-    /// Records that a change has begun that lets `acceptor` vote again. If that change fails, the
-    /// next attempt waits as long as the first one did.
+    /// Records the start of a membership change that lets `acceptor` vote again. This restarts the
+    /// acceptor's wait, so a failed change is not retried at once.
     pub(crate) fn on_readmission_begun(&mut self, now: Instant, acceptor: AcceptorId) {
         self.non_voting.insert(
             acceptor,

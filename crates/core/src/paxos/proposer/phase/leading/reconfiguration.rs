@@ -30,7 +30,8 @@ impl Leading {
         self.member_change.as_ref().map(|change| change.status())
     }
 
-    /// Begins a change of the members that keeps the table of machines.
+    /// Begins a change of the voting members that adds or removes no machine. The next epoch keeps
+    /// the current table of machines.
     pub(crate) fn change_members(
         &mut self,
         shared: &mut Shared,
@@ -39,7 +40,8 @@ impl Leading {
     ) -> Result<&mut MemberChange, ChangeRefusal> {
         let table = shared.cluster.epoch().machines.as_ref();
         if table.is_some_and(|table| !request.members.are_on_joined_machines(table)) {
-            // A machine that was added to the configuration file must reach the table first.
+            // Some new member runs on a machine that has not joined the cluster yet. A machine that
+            // was added to the configuration file must first enter the epoch's table of machines.
             return Err(ChangeRefusal::Busy);
         }
         self.begin_change(shared, now, request)
@@ -60,11 +62,13 @@ impl Leading {
             || !self.is_file_record_current(shared)
             || shared.known_file() != Some(plan.based_on)
         {
-            // A plan that was made from an outdated file or record could undo a later edit.
+            // The `plan` was made from an outdated configuration file, or from an outdated record
+            // of that file in the log. Following such a plan could undo a later edit.
             return Err(ChangeRefusal::Busy);
         }
         if plan.edit.next == Members::of(current) {
-            // The members stay the same, so the file is recorded without ending the epoch.
+            // The edit leaves the voting members unchanged, so the epoch need not end. Only propose
+            // a command that records the configuration file as applied.
             let is_proposed = self.member_change.is_none()
                 && plan.record.is_some_and(|listing| self.propose_file_record(shared, listing));
             return if is_proposed { Ok(()) } else { Err(ChangeRefusal::Busy) };
@@ -76,8 +80,9 @@ impl Leading {
         Ok(())
     }
 
-    /// Begins the change, if it is possible now. It replaces an earlier change that no longer
-    /// blocks others. The next `flush` takes its first step.
+    /// Begins the requested change of the voting members, if that is possible now. The next `flush`
+    /// takes its first step. This replaces a pending change that no longer blocks others, for
+    /// example because it has waited too long.
     pub(super) fn begin_change(
         &mut self,
         shared: &mut Shared,
@@ -106,16 +111,17 @@ impl Leading {
         Ok(self.member_change.insert(Box::new(MemberChange::new(now, members, renewed, record))))
     }
 
-    /// Returns the file listing to record with a change to the members `next`, if that change
-    /// contradicts a pending edit of the configuration file. The listing marks the contradicted
-    /// part of the edit as applied, so that the edit does not undo the change.
+    /// Keeps a pending edit of the configuration file from undoing a change to the members `next`.
+    /// If the two conflict, returns the list of nodes to record in the log with the change. That
+    /// list marks the conflicting part of the edit as already applied.
     fn file_record_overruling_edit(&self, shared: &Shared, next: &Members) -> Option<Listing> {
         let file = shared.known_file().filter(|_| self.is_file_record_current(shared))?;
         file.listing_if_edit_overruled(&Members::of(shared.cluster.epoch()), next)
     }
 
-    /// Begins a change that lets acceptors with an empty directory vote again, once their old
-    /// directories have not been seen for `replace_after`.
+    /// Begins a membership change for acceptors that have lost their data, so that they can vote
+    /// again with an empty directory. This waits until their old directories have not been seen for
+    /// the setting `replace_after`.
     pub(super) fn readmit_acceptors(
         &mut self,
         shared: &mut Shared,
@@ -131,7 +137,7 @@ impl Leading {
         }
         let members = Members::of(epoch);
         let request = ChangeMembers { epoch: epoch.number(), members, renewed: renewed.clone() };
-        // After a refusal, the next tick tries again.
+        // If the membership change is refused, the next call of `tick` tries again.
         if self.change_members(shared, now, request).is_ok() {
             for acceptor in renewed {
                 out.push(Effect::Event(Event::Readmits { acceptor }));
@@ -140,7 +146,8 @@ impl Leading {
         }
     }
 
-    /// Passes an acceptor's identity to the change that may be waiting for it.
+    /// Passes an acceptor's report of its data directory and epoch to the membership change in
+    /// progress, which may be waiting for that report.
     pub(crate) fn on_identity(&mut self, shared: &Shared, identity: &Identity) {
         if let Some(change) = &mut self.member_change {
             let format = shared.cluster.readable_format(identity.acceptor.node());
@@ -148,21 +155,22 @@ impl Leading {
         }
     }
 
-    /// Handles a learner that has everything on disk that the request with `nonce` asked for.
+    /// Handles a learner's reply to the `AwaitStored` request with `nonce`. The reply confirms that
+    /// the learner has the requested slots on disk.
     pub(crate) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
         if let Some(change) = &mut self.member_change {
             change.on_stored(learner, nonce);
         }
     }
 
-    /// Takes the next step of the change, if one is under way.
+    /// Takes the next step of the membership change, if one is under way.
     pub(super) fn advance_change(
         &mut self,
         shared: &mut Shared,
         now: Instant,
         out: &mut Vec<Effect>,
     ) {
-        // The change is put back below if it continues.
+        // The membership change is taken out of `self` here, and put back below if it continues.
         let Some(mut change) = self.member_change.take() else { return };
         if change.has_expired(now) {
             return;
@@ -170,8 +178,8 @@ impl Leading {
         match change.next_step(now, shared.cluster.epoch(), self.pipeline.are_all_slots_chosen()) {
             ChangeStep::Wait => self.member_change = Some(change),
             ChangeStep::Ask => {
-                // In the last round, the learners must store every slot of this epoch. In earlier
-                // rounds, they only have to be nearly up to date.
+                // Once writes are paused, the next epoch's learners must store every slot of this
+                // epoch. Before that, they only have to be nearly up to date.
                 let end = if change.are_writes_paused() {
                     self.pipeline.next_slot()
                 } else {
@@ -191,8 +199,9 @@ impl Leading {
     }
 }
 
-/// Begins a round of `change`: asks the next acceptors for their identities, and the next learners
-/// to reply once they have every slot through `slot` on disk.
+/// Checks whether the members of the next epoch are ready for `change`. Asks the acceptors to
+/// identify their data directories, and the learners to reply once they have every slot through
+/// `slot` on disk.
 fn query_next_members(
     change: &mut MemberChange,
     shared: &mut Shared,
@@ -206,8 +215,8 @@ fn query_next_members(
     for &acceptor in &next.acceptors {
         out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce })));
     }
-    // A learner delays its reply while a learner in `leaving` may still have values that it has
-    // lost.
+    // The learners that the change removes (`leaving`) may have values that a remaining learner has
+    // lost. The remaining learner fetches those values before it replies.
     let removed = shared.cluster.epoch().learners.difference(&next.learners).copied();
     let leaving: BTreeSet<_> =
         removed.filter(|id| shared.cluster.is_connected(id.node())).collect();

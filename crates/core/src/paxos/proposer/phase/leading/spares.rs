@@ -13,24 +13,27 @@ use crate::paxos::message::{Outbound, ToAcceptor};
 use crate::paxos::proposer::Effect;
 use crate::types::{AcceptorId, Instant, Quorum, Slot, Tally};
 
-/// The deferred requests are sent to the spares as soon as there are this many.
+/// The spare acceptors, which a quorum does not need, get their accept requests late and in bulk.
+/// The deferred requests are sent as soon as there are this many.
 const DEFERRED_SLOTS_MAX: usize = 64;
 
-/// The deferred requests are sent to the spares as soon as they have this many bytes. Up to this
-/// size, the cost of a disk write hardly depends on its length. Larger writes would only make the
-/// load on the disk uneven.
+/// The deferred accept requests are sent to the spare acceptors (those beyond a quorum) as soon as
+/// they have this many bytes. Up to this size, the cost of a disk write hardly depends on its
+/// length. Larger writes would only make the load on the disk uneven.
 const DEFERRED_BYTES_MAX: usize = 64 << 10;
 
-/// A request to the spare acceptors may be deferred this many times longer if its slot is already
-/// chosen. Such a request only matters to a learner that cannot reach the other acceptors. Without
-/// the longer delay, the spares would get each request separately at a few hundred slots a second.
+/// An accept request to the spare acceptors (those beyond a quorum) may be deferred this many times
+/// longer if its slot is already chosen. Such a request only matters to a learner that cannot reach
+/// the other acceptors. Without the longer delay, the spares would get each request separately at a
+/// few hundred slots a second.
 pub(super) const CHOSEN_SLOT_DELAY_FACTOR: u32 = 4;
 
-/// How long the requests to the spares may be deferred.
+/// How long the leader may defer accept requests to the spare acceptors, which are those beyond a
+/// quorum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SpareDelays {
-    /// The delay for a slot that is not chosen yet. If the slot needs a spare's vote, callers wait
-    /// this long.
+    /// The delay for a slot that is not chosen yet. If the slot turns out to need a deferred vote,
+    /// its writes are delayed by this long.
     pub(super) for_unchosen_slot: Duration,
     /// The delay for a slot that is already chosen.
     pub(super) for_chosen_slot: Duration,
@@ -42,23 +45,23 @@ pub(super) struct SpareAcceptors {
     /// The acceptors that get requests at once: a phase-2 quorum, or all acceptors if no quorum can
     /// vote.
     primary_quorum: BTreeSet<AcceptorId>,
-    /// The accept requests that the spares have not been sent yet.
+    /// The accept requests that have not been sent yet to the acceptors outside `primary_quorum`.
     deferred_accepts: Vec<ToAcceptor>,
-    /// The total size of the batches in those requests.
+    /// The total size of the batches in `deferred_accepts`.
     deferred_bytes: usize,
     /// The slot of the oldest deferred request.
     oldest_deferred_slot: Slot,
     /// When the oldest deferred request was proposed.
     oldest_deferred_at: Instant,
-    /// While slots keep needing a spare's vote to be chosen, the time at which the first of them
-    /// was proposed. Otherwise `None`.
+    /// Since when slots have been chosen only with votes from outside `primary_quorum`: the time at
+    /// which the first such slot was proposed. `None` while the primary quorum votes in time.
     needs_spares_since: Option<Instant>,
 }
 
 impl SpareAcceptors {
-    /// Selects the first primary quorum, which gets requests at once, from the acceptors that have
-    /// `promised`, because those replied first. An acceptor that is `near` is preferred, even if a
-    /// slow disk has delayed its promise.
+    /// Selects the first primary quorum: the acceptors that get each accept request at once. They
+    /// are taken from the acceptors that have `promised`, because those replied first. An acceptor
+    /// that is `near` is preferred, even if a slow disk has delayed its promise.
     pub(super) fn new(
         quorum: &Quorum,
         promised: &Tally,
@@ -103,15 +106,15 @@ impl SpareAcceptors {
             if primary_quorum.len() == quorum.phase2() { primary_quorum } else { all.clone() };
     }
 
-    /// Returns whether any acceptor is a spare.
+    /// Returns whether any acceptor is outside the primary quorum, and so gets its requests late.
     pub(super) fn has_spares(&self, quorum: &Quorum) -> bool {
         self.primary_quorum.len() < quorum.acceptors().len()
     }
 
-    /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether an acceptor
-    /// of the primary quorum has been late for longer than `timeout`. A single late vote does not
-    /// matter: a spare can get a new request early, together with older requests, and be faster by
-    /// chance.
+    /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether slots have
+    /// needed votes from outside the primary quorum for longer than `timeout`. A single such slot
+    /// does not matter: an acceptor outside that quorum can get a new request early, together with
+    /// older requests, and be faster by chance.
     pub(super) fn track_primary_quorum_lateness(
         &mut self,
         votes: &Tally,
@@ -126,12 +129,13 @@ impl SpareAcceptors {
         now.since(*self.needs_spares_since.get_or_insert(since)) > timeout
     }
 
-    /// Returns whether `acceptor` is a spare.
+    /// Returns whether `acceptor` is outside the primary quorum, and so gets its requests late.
     pub(super) fn is_spare(&self, acceptor: AcceptorId) -> bool {
         !self.primary_quorum.contains(&acceptor)
     }
 
-    /// Keeps the request `accept` for the spares. `bytes` is the size of its batch.
+    /// Keeps the request `accept`, to send it later to the acceptors outside the primary quorum.
+    /// `bytes` is the size of its batch.
     pub(super) fn defer_accept(
         &mut self,
         slot: Slot,
@@ -170,7 +174,7 @@ impl SpareAcceptors {
         )
     }
 
-    /// Sends all deferred requests to the spares.
+    /// Sends all deferred accept requests to the acceptors outside the primary quorum.
     pub(super) fn send_deferred_accepts(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
         self.deferred_bytes = 0;
         for accept in self.deferred_accepts.drain(..) {
