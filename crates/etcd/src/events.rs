@@ -18,10 +18,13 @@ use super::ranges::{
 };
 use super::responses::{self, FRAGMENT_BYTES_MAX, fragments};
 
-/// The protobuf tags of `WatchResponse.events`, and of the fields of an `Event`.
+/// The protobuf tag of `WatchResponse.events`.
 const EVENTS_TAG: u32 = 11;
+/// The protobuf tag of `Event.type`.
 const TYPE_TAG: u32 = 1;
+/// The protobuf tag of `Event.kv`.
 const KV_TAG: u32 = 2;
+/// The protobuf tag of `Event.prev_kv`.
 const PREV_KV_TAG: u32 = 3;
 
 /// Returns how many bytes `event` takes in a `WatchResponse` in protobuf.
@@ -41,6 +44,7 @@ pub fn encoded_len(event: &Event) -> usize {
 #[derive(Debug)]
 pub struct WatchWriter {
     is_json: bool,
+    /// The encoded bytes that have not been taken yet.
     out: Vec<u8>,
     /// Whether the next event is the first of its message, and so needs no comma in JSON.
     is_first_event_in_message: bool,
@@ -60,9 +64,11 @@ struct PartialRevision {
 /// A value that has been written only in part.
 #[derive(Debug)]
 struct PartialValue {
+    /// How many bytes of the value have not arrived yet.
     bytes_left: u64,
     base64: Base64Writer,
-    /// The key's previous version, if it must be written next, and the length of its value.
+    /// The key's previous version, with the length of its value, if that version must be written
+    /// after this value.
     previous_version_to_write: Option<(Entry, u64)>,
 }
 
@@ -89,8 +95,8 @@ impl WatchWriter {
         self.out.reserve(bytes);
     }
 
-    /// Returns whether a revision has begun and not yet ended. No other message may be written
-    /// during that time.
+    /// Returns whether a large revision is being written in pieces, and is not complete yet. No
+    /// other message may be written during that time.
     #[must_use]
     pub const fn is_inside_revision(&self) -> bool {
         self.partial_revision.is_some()
@@ -125,8 +131,8 @@ impl WatchWriter {
         self.finish_message();
     }
 
-    /// Begins a revision whose pieces will follow. `bytes` is the total [`encoded_len`] of its
-    /// events.
+    /// Begins a large revision whose events will follow in pieces. `bytes` is the total
+    /// [`encoded_len`] of those events.
     ///
     /// # Errors
     /// If the revision would be one message of more than the 4 GiB that gRPC allows.
@@ -200,6 +206,8 @@ impl WatchWriter {
         self.write_if_json(b"]}}\n");
     }
 
+    /// Accounts for the next `bytes` of events. If the revision is sent in fragments, begins a
+    /// message for them.
     fn start_fragment(&mut self, bytes: u64) {
         let Some(unfinished) = &mut self.partial_revision else { return };
         unfinished.bytes_left = unfinished.bytes_left.saturating_sub(bytes);
@@ -209,6 +217,7 @@ impl WatchWriter {
         }
     }
 
+    /// Ends the current message, if the revision is sent in fragments.
     fn finish_fragment(&mut self) {
         if self.partial_revision.as_ref().is_some_and(|it| it.fragment_header.is_some()) {
             self.finish_message();

@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 /// The maximum number of elements of a list in a request. It is higher than any allowed value of
-/// `txn.operations`. The limit is needed because an empty operation takes two bytes on the wire,
-/// but hundreds in memory.
+/// the setting `txn.operations`. The limit is needed because an empty operation takes two bytes on
+/// the wire, but hundreds in memory.
 const LIST_ELEMENTS_MAX: usize = 16_385;
 
 /// How many characters of an invalid value an error message quotes.
@@ -96,6 +96,7 @@ impl<'de, T: Field> Deserialize<'de> for FromJson<T> {
 /// Returns whether the JSON key `written` names `field`. Ignores case and underscores, so that both
 /// `snake_case` and `camelCase` match.
 pub(super) fn matches_field_name(written: &str, field: &str) -> bool {
+    /// Returns the bytes of `text` in lower case and without underscores.
     fn letters(text: &str) -> impl Iterator<Item = u8> {
         text.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
     }

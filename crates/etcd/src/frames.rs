@@ -12,10 +12,11 @@ use super::error::{Code, Error};
 /// The size limit of a received message. It is the same as etcd's.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The longest message that is decompressed without reserving memory from a budget. Only writes
-/// have such a budget.
+/// The longest message that is decompressed without reserving its memory from a shared budget. Only
+/// write requests have such a budget, so other compressed requests must be shorter.
 const UNBUDGETED_DECOMPRESSED_BYTES_MAX: usize = 32 << 10;
 
+/// The size of the header before each gRPC message: a compression flag and a four-byte length.
 const FRAME_HEADER_BYTES: usize = 5;
 
 /// Buffers the bytes of a gRPC stream, and splits them into messages.
@@ -77,8 +78,8 @@ impl Packed {
         Ok(Self { bytes, unpacked_bytes })
     }
 
-    /// Like [`Self::unpack`], but refuses a compressed message of more than 32 KiB, which would
-    /// take much time and memory.
+    /// Like [`Self::unpack`], but refuses a message that decompresses to more than 32 KiB, because
+    /// that would take much time and memory.
     ///
     /// # Errors
     /// If the message is damaged, or too long when unpacked.

@@ -14,25 +14,29 @@ use serde::Serialize;
 use super::error::{Code, Error};
 use super::messages::{RangeResponse, ResponseHeader};
 
-/// The protobuf tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
+/// The protobuf tag of `RangeResponse.kvs`.
 const KVS_TAG: u32 = 2;
+/// The protobuf tag of `KeyValue.key`.
 pub(super) const KEY_TAG: u32 = 1;
+/// The protobuf tag of `KeyValue.value`.
 pub(super) const VALUE_TAG: u32 = 5;
 
 /// The tag of `RangeStreamResponse.range_response`.
 const RANGE_RESPONSE_TAG: u32 = 1;
 
-/// Keys and values up to this length are copied into a part. Longer ones share the store's memory.
+/// Keys and values up to this length are copied into the encoded response. Longer ones share the
+/// store's memory.
 const COPIED_FIELD_BYTES_MAX: usize = 16 << 10;
 
-/// Returns how many bytes `entry` takes in a part.
+/// Returns how many bytes `entry` takes in an encoded `RangeResponse`.
 #[must_use]
 pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
     field_encoded_len(entry_encoded_len(entry, with_value))
 }
 
-/// Encodes a part as a list of chunks. Long keys and values become chunks of their own that share
-/// the store's memory, so a slow reader holds little extra memory, however long they are.
+/// Encodes `entries` as one part of a range response, in a list of chunks. Long keys and values
+/// become chunks of their own that share the store's memory. So a slow reader holds little extra
+/// memory, however long they are.
 #[must_use]
 pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
     let is_copied = |bytes: &u64| *bytes <= to_u64(COPIED_FIELD_BYTES_MAX);
@@ -60,7 +64,8 @@ pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
     to.finished_chunks
 }
 
-/// Returns the prefix that turns a part of `bytes` bytes into one gRPC message of `RangeStream`.
+/// Returns the prefix that turns one part of a range response, of `bytes` bytes, into one gRPC
+/// message of `RangeStream`.
 ///
 /// # Panics
 /// If the part is 4 GiB or longer, which no part is.
@@ -74,7 +79,8 @@ pub fn before_streamed_part(bytes: usize) -> Bytes {
     head.into()
 }
 
-/// Decodes a part. The keys and values of the result share the memory of `part`.
+/// Decodes one part of a range response. The keys and values of the result share the memory of
+/// `part`.
 ///
 /// # Errors
 /// If `part` is not a `RangeResponse`, which does not happen with parts from a learner.
@@ -89,8 +95,8 @@ pub fn totals(extent: &Extent) -> RangeResponse {
     RangeResponse { more: extent.has_more, count, ..RangeResponse::default() }
 }
 
-/// Returns the bytes to send before and after the parts, so that together they form one gRPC
-/// message.
+/// Returns the bytes to send before and after the parts of a range response, so that together they
+/// form one gRPC message.
 ///
 /// # Errors
 /// When the message would be longer than the 4 GiB that gRPC allows.
@@ -121,8 +127,8 @@ pub fn around_json(header: Option<ResponseHeader>, extent: &Extent) -> (Bytes, B
     (format!("{{{header}{open}").into(), format!("{close}{comma}{totals}}}\n").into())
 }
 
-/// Converts the keys of a part to JSON. `is_first` says that no key precedes them, so that no
-/// leading comma is needed.
+/// Converts the keys in one part of a range response to JSON. `is_first` says that no key precedes
+/// them, so that no leading comma is needed.
 ///
 /// # Errors
 /// As [`decode_part`].
@@ -172,7 +178,7 @@ fn value_if_requested(entry: &Entry, with_value: bool) -> &[u8] {
     if with_value { entry.value() } else { &[] }
 }
 
-/// The chunks of a part that is being encoded.
+/// The output buffers for one part of a range response, while it is being encoded.
 struct Chunks {
     finished_chunks: Vec<Bytes>,
     current_chunk: Vec<u8>,
@@ -182,6 +188,8 @@ struct Chunks {
 struct EntryField(Entry, fn(&Entry) -> &[u8]);
 
 impl Chunks {
+    /// Writes the key or the value that `field` selects from `entry`. A long one is shared and not
+    /// copied.
     fn put_bytes(&mut self, tag: u32, entry: &Entry, field: fn(&Entry) -> &[u8]) {
         let bytes = field(entry);
         if bytes.is_empty() {

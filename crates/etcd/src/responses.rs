@@ -168,7 +168,7 @@ pub fn fragments(response: WatchResponse, is_wanted: bool) -> Vec<WatchResponse>
     let events = response.events;
     let empty = WatchResponse { events: Vec::new(), ..response };
     let mut parts = Vec::<WatchResponse>::new();
-    // Starting at the maximum makes the first event open a new fragment.
+    // Start `bytes` at the maximum, so that the first event opens a new fragment.
     let mut bytes = usize::MAX;
     for event in events {
         let length = event.encoded_len();

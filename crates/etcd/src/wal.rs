@@ -15,7 +15,7 @@ const STATE_RECORD: u64 = 3;
 const CHECKSUM_RECORD: u64 = 4;
 const SNAPSHOT_RECORD: u64 = 5;
 
-/// A member of the cluster that was given to the restore.
+/// A member of the cluster, as it was specified to `etcdutl snapshot restore`.
 #[derive(Debug, Deserialize)]
 pub struct RestoredMember {
     id: u64,
@@ -27,6 +27,7 @@ pub struct RestoredMember {
     pub is_own: bool,
 }
 
+/// One record of etcd's write-ahead log.
 #[derive(Message)]
 struct Record {
     #[prost(uint64, tag = "1")]
@@ -35,10 +36,10 @@ struct Record {
     data: Bytes,
 }
 
-/// The two fields that are needed from any of the messages inside records.
+/// The two fields that are needed from the protobuf messages inside the log's records.
 ///
-/// `number` is the member id in the metadata, and the term in a state. In an entry, `content` is a
-/// change of members, whose own `content` is the member in JSON.
+/// In a metadata record, `number` is the member id. In a state record, it is the Raft term. In an
+/// entry record, `content` is a change of members, whose own `content` is the member in JSON.
 #[derive(Message)]
 struct RecordPayload {
     #[prost(uint64, tag = "1")]

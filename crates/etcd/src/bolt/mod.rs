@@ -36,6 +36,7 @@ const FREELIST_PAGE: u16 = 16;
 /// The flag that marks an element as a bucket.
 const BUCKET_FLAG: u32 = 1;
 
+/// The number in each meta page that identifies a bbolt database.
 const MAGIC: u32 = 0xED0C_DAED;
 
 /// Returns whether a file that begins with `head` has bbolt's magic number.

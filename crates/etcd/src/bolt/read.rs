@@ -39,6 +39,7 @@ pub enum BoltError {
 pub struct Reader<R> {
     file: R,
     page_bytes: usize,
+    /// The root page of the tree that lists the buckets.
     root_page_id: u64,
     /// How many pages are in use.
     page_count: u64,
@@ -47,7 +48,9 @@ pub struct Reader<R> {
 /// The fields of a meta page.
 struct MetaPage {
     page_bytes: usize,
+    /// The id of the root page of the tree that lists the buckets.
     root: u64,
+    /// How many pages are in use.
     pages: u64,
     /// The transaction id. The meta page with the higher id is the valid one.
     txid: u64,
@@ -100,8 +103,8 @@ impl<R: Read + Seek> Reader<R> {
         Ok(Pairs { database: self, visited_page_ids: BTreeSet::new(), path_from_root: Vec::new() })
     }
 
-    /// Opens a bucket, given its value in the root tree. A root page id of 0 means that the
-    /// bucket's only page follows inline.
+    /// Opens a bucket from its entry in the tree that lists the buckets. A root page id of 0 in
+    /// that entry means that the bucket's only page follows inline.
     fn open_bucket(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
         let damaged = |_| BoltError::Damaged { at: 0 };
         let root = bucket.try_get_u64_le().map_err(damaged)?;
@@ -228,7 +231,7 @@ impl BoltPage {
     }
 }
 
-/// The pairs of a bucket, in the order of their keys.
+/// An iterator over the key-value pairs of a bucket, in the order of their keys.
 #[derive(Debug)]
 pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
@@ -240,6 +243,7 @@ pub struct Pairs<'a, R> {
 }
 
 impl<R: Read + Seek> Pairs<'_, R> {
+    /// Returns the next leaf element of the tree, or `None` at its end.
     fn element(&mut self) -> Result<Option<RawElement>, BoltError> {
         loop {
             let levels = self.path_from_root.len();

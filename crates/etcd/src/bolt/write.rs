@@ -23,8 +23,10 @@ const ROOT_PAGE_ID: u64 = 3;
 /// its overflow pages.
 #[derive(Debug)]
 pub struct Database<I> {
-    /// The pages before the trees that are still to be returned.
+    /// The first pages of the file that have not been returned yet: the two meta pages, the list of
+    /// free pages, and the list of buckets.
     leading_pages: VecDeque<Vec<u8>>,
+    /// The writers of the large buckets whose pages follow.
     trees: VecDeque<TreeWriter<I>>,
     page_count: u64,
 }
@@ -114,8 +116,9 @@ impl<I: Iterator<Item = Pair>> TreeWriter<I> {
         }
     }
 
-    /// Adds an element to a level of the tree. A full page is written only once enough further
-    /// elements have arrived that the next page will have the minimum number of elements.
+    /// Adds an element to a level of the tree. When a page is full, it is not written at once. It
+    /// waits until enough further elements have arrived to give the next page its minimum number of
+    /// elements.
     fn add_element(&mut self, level: usize, element: Element) {
         if self.pending_elements_by_level.len() == level {
             self.pending_elements_by_level.push(Vec::new());
@@ -220,6 +223,7 @@ impl Element {
         }
     }
 
+    /// Returns the space that the element takes in a page, including its header.
     fn bytes(&self) -> usize {
         ELEMENT_HEADER_BYTES + self.key.len() + self.value().len()
     }
@@ -290,6 +294,7 @@ fn page_header(id: u64, kind: u16, count: u16, overflow_pages: u32) -> Vec<u8> {
 /// Encodes a meta page with the transaction id `txid`, for a file of `pages` pages. The meta page
 /// with the higher id is the valid one.
 fn encode_meta_page(txid: u64, pages: u64) -> Vec<u8> {
+    /// The version of bbolt's file format.
     const VERSION: u32 = 2;
     let mut page = page_header(txid % 2, META_PAGE, 0, 0);
     page.put_u32_le(MAGIC);

@@ -16,22 +16,23 @@ use paxosd_core::types::Revision;
 pub use self::read::{Saved, SavedError};
 pub use self::write::Snapshot;
 
-/// The names of the buckets with the keys, the leases and the metadata.
+/// The name of the bucket with all versions of the keys.
 const KEYS_BUCKET: &str = "key";
 const LEASES_BUCKET: &str = "lease";
 const META_BUCKET: &str = "meta";
 
-/// The entries of the bucket `META_BUCKET` that hold the revision key of the last compaction.
+/// The names of the entries in `META_BUCKET` that hold the revision of the last compaction.
 const COMPACTED_REVISION_META_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
-/// The length of the checksum.
+/// The length of the SHA-256 checksum at the end of a snapshot file.
 const CHECKSUM_BYTES: usize = 32;
 
-/// The suffix that marks a revision key as a deletion, which etcd calls a tombstone.
+/// The suffix of a database key that marks the stored version as a deletion, which etcd calls a
+/// tombstone.
 const TOMBSTONE_SUFFIX: u8 = b't';
 
-/// Encodes the revision key of a version: its revision, and its sequence `number` within that
-/// revision.
+/// Encodes the database key under which etcd stores a version of a key: its revision, and its
+/// sequence `number` within that revision.
 fn revision_key(revision: Revision, number: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(17);
     key.put_u64(revision.get());

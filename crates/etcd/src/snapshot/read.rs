@@ -81,7 +81,8 @@ impl From<io::Error> for SavedError {
 #[derive(Debug)]
 pub struct Saved<R> {
     database: Reader<R>,
-    /// For each existing key, the revision key of its newest version.
+    /// For each existing key, the database key (revision and sequence number) of its newest
+    /// version.
     newest_revision_keys: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The newest revision.
     revision: u64,
@@ -115,7 +116,8 @@ impl<R: Read + Seek> Saved<R> {
             last = stored_key.clone();
             let key = KeyValue::decode(value)?.key.to_vec();
             revision = stored_key.clone().try_get_u64().unwrap_or(revision);
-            // A restore with `--bump-revision` leaves a version with an empty key.
+            // Ignore a version with an empty key, which etcd's restore with `--bump-revision`
+            // leaves behind.
             if is_deletion(&stored_key) || key.is_empty() {
                 newest.remove(&key);
             } else {
@@ -231,6 +233,7 @@ impl<R: Read + Seek> Saved<R> {
     }
 }
 
+/// Returns whether the database key `at` ends with the suffix that marks a deletion.
 fn is_deletion(at: &[u8]) -> bool {
     at.len() > revision_key(Revision::ZERO, 0).len() && at.last() == Some(&TOMBSTONE_SUFFIX)
 }

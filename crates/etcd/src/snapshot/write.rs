@@ -34,9 +34,10 @@ impl Snapshot {
     pub fn of(store: &Store) -> Self {
         let mut entries: Vec<Entry> = store.all_versions().collect();
         entries.sort_by_key(Entry::modified);
-        // etcd resumes at the revision of the last change, or at the compacted revision if that is
-        // higher. If the store's revision is beyond its last change, record that revision as
-        // compacted, so that the revision does not go back.
+        // When etcd starts from this file, its revision is that of the last change, or the
+        // compacted revision if that is higher. The store's revision may be beyond its last change.
+        // In that case record it as the compacted revision, so that etcd does not go back to a
+        // lower one.
         let last = entries.last().map_or(Revision::FIRST, Entry::modified);
         let first = if last < store.revision() { store.revision() } else { store.compacted() };
         let lease = |id| Some((id, store.lease(id)?.ttl));
