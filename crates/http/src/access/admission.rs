@@ -10,6 +10,8 @@ use super::tokens::{Account, UserPermissions};
 use super::{Caller, Hash, Needs, Permission};
 use crate::problem::Problem;
 
+/// The permissions of nodes, of a trusted `root` certificate, and of any caller if no
+/// authentication is required.
 const FULL_ACCESS: &[Permission] = &[Permission::Read, Permission::Write, Permission::Administer];
 
 /// The permissions of any certificate that the callers' CA has issued. They apply only while there
@@ -18,7 +20,7 @@ const TRUSTED_CERTIFICATE_PERMISSIONS: &[Permission] = &[Permission::Read, Permi
 
 /// The result of admitting a request: who the caller is, and what it may do. For a long-running
 /// call, [`Guard::still_allows`](super::Guard::still_allows) checks the admission again when the
-/// files or the users change.
+/// access settings or the users change.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Admission {
@@ -35,25 +37,26 @@ pub struct Admission {
     /// Whether the caller may read the list of values. The list has no key prefixes, so this needs
     /// the read permission on all keys.
     may_read_list: bool,
-    /// Whether the caller may append unnamed values to the list, which needs the write permission
-    /// on all keys.
+    /// Whether the caller may append values without a key to the list of values. That needs the
+    /// write permission on all keys.
     may_append: bool,
     /// Whether the caller may take a backup that contains the hashes of the users' secrets.
     #[doc(hidden)]
     pub may_read_user_hashes: bool,
-    /// Whether the caller is a node or an entry of the token file. If so, the user table does not
-    /// affect it.
+    /// Whether the caller is a node, or is defined in the token file. If so, changes of the user
+    /// table do not affect it.
     #[doc(hidden)]
     pub is_node_or_file_caller: bool,
-    /// For a user of the user table, its pass: a number that changes whenever the user may have
-    /// lost a permission. Requests carry the pass, so that learners can refuse a stale one (ADR
-    /// 0052).
+    /// The caller's pass, if it is a user of the user table. A pass is a number that changes
+    /// whenever the user may have lost a permission. Requests carry it, so that learners can refuse
+    /// those that were authorized under old permissions (ADR 0052).
     #[doc(hidden)]
     pub user_pass: Option<Pass>,
-    /// Whether the call could return values without any node checking the user table. Such a call
-    /// is refused once users are enabled.
+    /// Whether this call may return values to a caller that no node has checked against the user
+    /// table. Such a call is refused once `auth enable` is active.
     #[doc(hidden)]
     pub is_unchecked: bool,
+    /// The requirement of the route, kept to check the admission again later.
     pub(super) needs: Needs,
     pub(super) credentials: Credentials,
 }
@@ -68,8 +71,9 @@ pub(super) enum Identity<'a> {
     Token(&'a Account),
     /// An account that was identified by the common name of its certificate.
     Certificate(&'a Account),
-    /// The holder of a certificate that the callers' CA has issued, on a node with neither a token
-    /// file nor a user table in force. `name` is the certificate's common name.
+    /// The holder of a certificate that the CA for callers has issued. This identity is used only
+    /// if the node has no token file, and users are not enabled. `name` is the certificate's common
+    /// name.
     TrustedCertificate {
         name: &'a Arc<str>,
         is_root: bool,
@@ -84,14 +88,15 @@ impl Admission {
         Identity::Node.admission(Needs::Node, Credentials::default())
     }
 
-    /// Returns whether the call needs no authentication, so that no change of the files or the
-    /// users can revoke it.
+    /// Returns whether this admission can never be revoked, because the call needs no
+    /// authentication.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
         self.needs.is_open()
     }
 
-    /// Checks that the caller may perform the appends and list conditions of a transaction.
+    /// Checks that the caller may use a transaction's `extras`: the values that it appends to the
+    /// list of values, and its condition on that list's last index.
     #[doc(hidden)]
     pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
         for name in extras.names().flatten() {
@@ -116,7 +121,8 @@ impl Admission {
         self.credentials.token.is_some()
     }
 
-    /// Returns the hash of the caller's token, if that is the token of a known login.
+    /// Returns the hash of the caller's token, if the token was issued by a login that this node
+    /// has cached.
     #[doc(hidden)]
     #[must_use]
     pub fn login(&self) -> Option<Hash> {

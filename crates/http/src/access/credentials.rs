@@ -10,8 +10,8 @@ use hyper::http::Extensions;
 use super::{Hash, LOGIN_PREFIX, Users, hash};
 use crate::tls::{Certificate, Secured};
 
-/// The prefix of a token that wraps a secret which is not valid in a header. The secret follows in
-/// base64.
+/// The prefix of a token that carries a secret in base64. This form is used for secrets that are
+/// not valid in an HTTP header.
 const BASE64_TOKEN_PREFIX: &str = "paxosd-base64.";
 
 /// A request extension that marks a request from a port with its own access rules
@@ -20,8 +20,8 @@ const BASE64_TOKEN_PREFIX: &str = "paxosd-base64.";
 pub enum SeparatePort {
     /// The peer port, which only nodes may call.
     Peers,
-    /// The port for callers, where no caller is treated as a node. The port itself has checked the
-    /// encryption, and the CA of a client certificate.
+    /// The port for API callers, where no caller is treated as a node. The port's TLS layer has
+    /// already checked the encryption, and the CA of any client certificate.
     Callers {
         /// Whether the common name of a client certificate identifies the caller.
         common_names: bool,
@@ -39,10 +39,11 @@ pub(super) struct Credentials {
     pub(super) is_password: bool,
     /// Whether the token has the prefix of a login token.
     pub(super) is_login_token: bool,
-    /// The generation (unique id) of the user that the login belongs to. It is stored here so that
-    /// a stream can continue after the login has expired.
+    /// For a login token, the unique id (generation) of its user. The id is stored here so that a
+    /// stream can continue after the login has expired.
     pub(super) login_user_id: Option<u64>,
     pub(super) certificate: Option<Arc<Certificate>>,
+    /// The port at which the request arrived, if that port has access rules of its own.
     pub(super) port: Option<SeparatePort>,
 }
 

@@ -13,8 +13,8 @@ const CONTENT_TYPES_WITHOUT_PREFLIGHT: [&str; 3] =
 #[derive(Debug, Clone, Copy)]
 pub struct ListedWebsite;
 
-/// Returns whether `request` may change something, and comes from a page that this node has not
-/// served.
+/// Returns whether a web page from another origin than this node has sent `request`, with a method
+/// that may change something.
 pub(super) fn is_cross_site_write<B>(request: &Request<B>) -> bool {
     let Some(origin) = header_text(request, ORIGIN.as_str()) else { return false };
     // A proxy may rewrite `Host`. In that case only the browser's `Sec-Fetch-Site` shows that the
@@ -25,8 +25,8 @@ pub(super) fn is_cross_site_write<B>(request: &Request<B>) -> bool {
     !is_own && !matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
-/// Returns whether `request` comes from an origin that is not listed, and is of a kind that
-/// browsers send without a CORS preflight.
+/// Returns whether `request` is a POST that browsers send without a CORS preflight, from an origin
+/// that is not listed in `api.cors_origins`.
 pub(super) fn is_unlisted_without_preflight<B>(request: &Request<B>) -> bool {
     let needs_no_preflight = |content_type: &str| {
         let content_type = content_type.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! Why the guard refuses a call.
+//! The reasons why the access check refuses a request.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::problem::Problem;
 pub enum Denial {
     /// The call is not encrypted, and the node requires TLS.
     NoTls,
-    /// No caller has this common name.
+    /// The client certificate has this common name, which belongs to no known caller.
     UnknownCertificate(Arc<str>),
     /// The call is refused for any other reason, which the problem describes.
     Other(Problem),
@@ -44,8 +44,8 @@ fn to_problem(denial: Denial) -> Problem {
     }
 }
 
-/// Returns the error for a backup by a caller that may read, but may not see the hashes of the
-/// users' secrets.
+/// Returns the 403 error for a backup request whose caller has only the read permission. Such a
+/// caller may not see the hashes of the users' secrets, which the backup would contain.
 #[must_use]
 pub fn user_hashes_forbidden_error() -> Problem {
     Problem::forbidden("Not allowed")

@@ -13,8 +13,9 @@ use crate::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Se
 /// Authenticates and authorizes requests. Without a token file, users and a CA for callers, the
 /// guard allows everything.
 ///
-/// A guard is a snapshot of the access settings. The node builds a new guard when the files or the
-/// user table change, and long-running calls are checked against it with [`Guard::still_allows`].
+/// A guard is a snapshot of the access settings. The node builds a new guard when those settings or
+/// the user table change, and long-running calls are checked against it with
+/// [`Guard::still_allows`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guard {
     /// The token file, if there is one.
@@ -30,10 +31,12 @@ pub struct Guard {
     pub issuers: Option<Issuers>,
     /// The nodes that the configuration lists.
     pub nodes: Vec<ListedNode>,
-    /// The host names or addresses of the cluster's machines, if a certificate that names only such
-    /// a host is accepted as a node certificate. Otherwise empty.
+    /// A certificate that names one of these hosts is accepted as a node's, even without a node
+    /// name. These are the host names or addresses of the cluster's machines. Empty if such
+    /// certificates are not accepted.
     pub hosts: Vec<String>,
-    /// The permissions of a node certificate whose node the configuration does not list.
+    /// What a caller may do if it presents the certificate of a node that is not in the
+    /// configuration.
     pub unlisted: UnlistedPermissions,
     /// The user table, if `api.users` is set. The token file takes precedence.
     pub users: Option<Users>,
@@ -41,14 +44,15 @@ pub struct Guard {
     pub peers: AllowedPeers,
 }
 
-/// The permissions of a node certificate whose node the configuration does not list.
+/// What a caller may do if it presents the certificate of a node that is not in the configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnlistedPermissions {
     /// The node may make all calls, because unlisted nodes are allowed to join.
     #[default]
     All,
-    /// The node may make only the calls between nodes, because its machine may still be a member.
+    /// The node may make only the requests that nodes send to each other. Those are allowed because
+    /// its machine may still be a member of the cluster.
     BetweenNodes,
     /// The certificate is not accepted as that of a node.
     Nothing,
@@ -78,7 +82,7 @@ impl Guard {
     pub fn authorize<B>(&self, needs: Needs, request: &Request<B>) -> Result<Admission, Denial> {
         let secured = request.extensions().get::<Secured>();
         // A connection that was opened before TLS became required still gets its last request
-        // served, unless that is a call between nodes.
+        // served, unless that request is reserved for nodes.
         let predates_tls =
             || needs != Needs::Node && request.extensions().get::<OpenedPlain>().is_some();
         let port = request.extensions().get();
@@ -86,8 +90,8 @@ impl Guard {
         if needs_tls && needs != Needs::Nothing && secured.is_none() && !predates_tls() {
             return Err(Denial::NoTls);
         }
-        // Logins need no permission, but the peer port admits only nodes, so that passwords cannot
-        // be guessed there.
+        // A login request needs no permission. But on the peer port it must still come from a node,
+        // so that passwords cannot be guessed there.
         if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
             self.identify_caller(&self.credentials_of(request), needs)?;
         }
@@ -153,7 +157,7 @@ impl Guard {
         self.users.as_ref()?.replica().table()
     }
 
-    /// Returns whether `auth enable` is in force, according to this node's copy of the user table.
+    /// Returns whether `auth enable` is active, according to this node's copy of the user table.
     #[doc(hidden)]
     pub fn are_users_enabled(&self) -> bool {
         self.table().is_some_and(|table| table.is_enabled)
@@ -191,8 +195,8 @@ impl Guard {
         self.find_by_secret(&hash(secret.trim().as_bytes())).is_some()
     }
 
-    /// Handles a login whose `password` is itself a valid token or node key, and returns that
-    /// secret as the token to use. Returns `None` for other passwords, and if authentication is
+    /// Handles a login whose `password` is itself a valid token or node key. Returns that secret as
+    /// the token for later requests. Returns `None` for other passwords, and if authentication is
     /// off.
     #[doc(hidden)]
     pub fn log_in(&self, password: &str) -> Option<String> {
@@ -258,9 +262,9 @@ impl Guard {
             return Ok(identity);
         }
         let users = self.users_in_force();
-        // With a user table, calls between nodes need a node's credentials even before
-        // `auth enable`. Otherwise anyone could read the users' hashes, or open a link and keep it
-        // until the users are enabled.
+        // With a user table, requests that are reserved for nodes need a node's credentials even
+        // before `auth enable`. Otherwise anyone could read the users' hashes, or open a connection
+        // as a node and keep it until the users are enabled.
         let must_be_node = has_users && needs == Needs::Node;
         if !self.is_on() && users.is_none() && !must_be_node {
             return Ok(Identity::Anybody);
@@ -324,9 +328,9 @@ impl Guard {
             UnlistedPermissions::BetweenNodes => needs == Needs::Node,
             UnlistedPermissions::Nothing => false,
         };
-        // The callers' CA may be an intermediate of the nodes' CA, so a caller's certificate can
-        // pass as a node's. A certificate that names only a machine's host therefore counts only at
-        // the peer port, or if the callers' CA has not issued it.
+        // The callers' CA may be an intermediate of the nodes' CA, so a caller's certificate can be
+        // mistaken for a node's. A certificate that names only a machine's host therefore counts as
+        // a node's only at the peer port, or if the callers' CA has not issued it.
         let is_not_from_callers_ca =
             || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
         certificate.has_names_of_a_node(&self.nodes)
@@ -341,9 +345,9 @@ impl Guard {
         self.nodes.iter().any(|node| certificate.is_of(&node.name))
     }
 
-    /// Returns whether `certificate` was issued for the nodes of a machine that the configuration
-    /// does not list, such as a removed machine. Such a certificate must not be accepted for its
-    /// host name, because another machine may now use that host.
+    /// Returns whether `certificate` belongs to a machine that is not in the configuration, such as
+    /// a removed machine. The host name in such a certificate must not be trusted, because another
+    /// machine may now use that host.
     fn names_unlisted_machine(&self, certificate: &Certificate) -> bool {
         let is_not_a_host =
             |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
@@ -354,7 +358,8 @@ impl Guard {
 
     /// Finds the caller whose node key or token-file token has this hash.
     fn find_by_secret(&self, hash: &Hash) -> Option<Identity<'_>> {
-        // Always search both, so that the time taken does not reveal which one matched.
+        // Always search both the node keys and the tokens, so that the time taken does not reveal
+        // which one matched.
         let is_key = self.keys.as_ref().is_some_and(|keys| keys.accepts(hash));
         let account = self.tokens.as_ref().and_then(|tokens| tokens.find_by_token(hash));
         if is_key { Some(Identity::Node) } else { account.map(Identity::Token) }
@@ -407,9 +412,9 @@ fn check_cross_site_write<B>(
     }
     let hint = match identity {
         Identity::Token(_) if !is_password => return Ok(()),
-        // A browser or a proxy may have added these credentials without the page knowing them, so
-        // they prove nothing. A listed origin or a CORS preflight shows that the website is
-        // allowed.
+        // The page itself has sent no token, so the identity proves nothing: a browser or a proxy
+        // may have added the credentials. Allow the request only if its origin is listed, or if it
+        // needed a CORS preflight.
         Identity::Anybody | Identity::Node if !is_unlisted_without_preflight(request) => {
             return Ok(());
         }

@@ -42,18 +42,20 @@ pub use self::users::Users;
 #[doc(hidden)]
 pub use self::users::{LOGIN_PREFIX, permissions_of};
 
-// The released names of renamed items.
+// The former names, under which these types were released.
 #[doc(hidden)]
 pub use self::Permission as Right;
 #[doc(hidden)]
 pub use self::UnlistedPermissions as UnlistedRights;
 
 /// The request header with which a node declares that it checks its callers against the user table.
-/// CLI commands send it too. After `auth enable`, learners return no values to nodes that omit it.
+/// CLI commands send it too. After `auth enable`, learners return no values to a node that omits
+/// this header.
 #[doc(hidden)]
 pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
-/// The minimum length of a node key. A shorter key could be guessed.
+/// The minimum length of the shared key with which nodes authenticate each other. A shorter key
+/// could be guessed.
 const NODE_KEY_CHARS_MIN: usize = 32;
 
 /// An example line of the token file, for error messages.
@@ -92,16 +94,16 @@ impl Permission {
 /// The requirement that a caller must meet to use a route. Every route declares one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// No requirement. This is for probes, whose responses must not contain values.
+    /// No requirement. This is for health probes, whose responses must not contain stored values.
     Nothing,
-    /// No permissions, but TLS if the node requires it.
+    /// The caller needs no permission, but must use TLS if the node requires it.
     Encryption,
-    /// One of these permissions, not restricted to key prefixes.
+    /// The caller must have one of these permissions, without a restriction to key prefixes.
     OneOf(&'static [Permission]),
-    /// All of these permissions, not restricted to key prefixes.
+    /// The caller must have all of these permissions, without a restriction to key prefixes.
     AllOf(&'static [Permission]),
-    /// The inner requirement, but callers that are restricted to key prefixes are admitted too. The
-    /// handler must check the keys against [`Admission::scope`].
+    /// Like the wrapped requirement, but callers that are restricted to key prefixes are admitted
+    /// too. The handler must check the keys against [`Admission::scope`].
     OnKeys(&'static Needs),
     /// The caller must be a node of the cluster. A node may make all other calls too.
     Node,
@@ -205,7 +207,8 @@ impl NodeKeys {
         if text.contains("-----BEGIN ") {
             return Err(SecretsError::OtherFile("for TLS"));
         }
-        // The token file is not secret, so its lines must never be accepted as keys.
+        // Refuse a token file that was given as the key file. The token file is not secret, so its
+        // lines must never be accepted as keys.
         if Tokens::parse(text).is_ok_and(|tokens| !tokens.is_empty()) {
             return Err(SecretsError::OtherFile("with tokens"));
         }
@@ -269,7 +272,8 @@ impl Bearer {
         Self { sends_checks_users_header: checks_users, ..self }
     }
 
-    /// Sends the first of `keys` from now on, or no credential if `keys` is `None`.
+    /// Makes later requests authenticate with the first of the node `keys`, or with no credential
+    /// if `keys` is `None`.
     pub fn set(&self, keys: Option<&NodeKeys>) {
         let header = keys.map(|keys| keys.presented_key_header.clone());
         *self.authorization_header.write() = header;

@@ -50,15 +50,19 @@ pub struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) name: Arc<str>,
+    /// The caller's permissions.
     pub(super) may: Vec<Permission>,
+    /// The keys that the caller may access.
     pub(super) scope: Scope,
-    /// `None` for a caller from the token file.
+    /// The additional permissions data of a user from the user table. `None` for a caller from the
+    /// token file.
     pub(super) user: Option<UserPermissions>,
 }
 
 /// The part of an [`Account`] that only a user of the user table has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UserPermissions {
+    /// Sent with the user's requests. It changes whenever the user may have lost a permission.
     pub(super) pass: Pass,
     /// The user's permissions that are not restricted to key ranges.
     pub(super) permissions_on_all_keys: Vec<Permission>,
@@ -123,8 +127,9 @@ impl Tokens {
         Entry { name, sha256, may: may.to_vec(), ..Entry::default() }.line()
     }
 
-    /// Returns a digest that is equal for all files with equivalent entries. The digest is short,
-    /// because every caller with the read permission may see it.
+    /// Returns a digest that is equal for all token files with equivalent entries. The digest is
+    /// kept short so that it reveals little, because every caller with the read permission may see
+    /// it.
     #[doc(hidden)]
     #[must_use]
     pub fn digest(&self) -> String {

@@ -1,4 +1,5 @@
-//! A node's copy of the user table, indexed for the guard's lookups.
+//! A node's copy of the user table, indexed by token and by certificate name to authenticate
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -19,18 +20,19 @@ pub const LOGIN_PREFIX: &str = "paxosd-login.";
 /// and admits no user.
 #[derive(Debug, Clone, Default)]
 pub struct Users {
+    /// This node's copy of the user table.
     replica: Replica,
     index: Arc<UserIndex>,
-    /// The logins that the node has looked up. The cache is shared with later versions of the
-    /// table.
+    /// The login tokens that this node has looked up at a learner. The cache is kept when the user
+    /// table is updated.
     logins: Arc<Mutex<KnownLogins>>,
     /// Notified when a login has been used, to wake the task that extends the lifetime of logins.
     #[doc(hidden)]
     pub used: Arc<Notify>,
 }
 
-/// Maps tokens and common names to a user's generation (its unique id), and generations to
-/// accounts.
+/// Finds a user's unique id (its generation) by token or by common name, and the account by that
+/// id.
 #[derive(Debug, Default)]
 struct UserIndex {
     /// Each user's name and account. The account is built on first use, because many users may
@@ -55,8 +57,8 @@ impl Users {
         &self.replica
     }
 
-    /// Caches the logins in a learner's reply. If the reply also replaces the user table, returns a
-    /// new `Users` with that table.
+    /// Caches the login tokens in a learner's reply. If the reply also has a new user table,
+    /// returns a new `Users` with that table.
     #[doc(hidden)]
     #[must_use]
     pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
@@ -91,8 +93,8 @@ impl Users {
         self.logins.lock()
     }
 
-    /// Records a use of the login with this token hash, and returns the generation of its user.
-    /// Returns `None` if the login is not cached or has expired.
+    /// Records a use of the login with this token hash, and returns the unique id (generation) of
+    /// its user. Returns `None` if the login is not cached or has expired.
     #[doc(hidden)]
     #[expect(clippy::must_use_candidate, reason = "a use also prolongs the login")]
     pub fn use_login(&self, token: &Hash) -> Option<u64> {
@@ -114,6 +116,7 @@ impl Users {
         self.find_by_generation(*self.index.user_id_by_common_name.get(common_name)?)
     }
 
+    /// Finds the account of the user whose unique id is `generation`.
     pub(super) fn find_by_generation(&self, generation: u64) -> Option<&Account> {
         let (name, account) = self.index.accounts_by_user_id.get(&generation)?;
         account.get().or_else(|| {
@@ -124,8 +127,8 @@ impl Users {
     }
 }
 
-/// Returns the permissions of `user`. `key_access` says whether the user counts as able to read and
-/// to write keys, in that order.
+/// Returns the permissions of `user`. `key_access` is `[may_read, may_write]`, and decides the
+/// permissions on keys. The other permissions come from the user's roles.
 pub fn permissions_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Permission> {
     let [reads, writes] = key_access;
     let powers = table.powers_of(user);

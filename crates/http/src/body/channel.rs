@@ -18,6 +18,7 @@ use super::BodyError;
 #[derive(Debug)]
 pub struct BodySender {
     frames: mpsc::Sender<Frame<Bytes>>,
+    /// The error that `abort` has set. The receiver reports it after the queued frames.
     abort_error: Arc<Mutex<Option<BodyError>>>,
 }
 
@@ -30,6 +31,7 @@ pub struct ReaderGone;
 #[derive(Debug)]
 pub(super) struct BodyReceiver {
     frames: mpsc::Receiver<Frame<Bytes>>,
+    /// The error with which the sender has aborted the body, if any.
     abort_error: Arc<Mutex<Option<BodyError>>>,
 }
 

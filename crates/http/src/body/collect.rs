@@ -15,12 +15,13 @@ use crate::http2::unread_bytes_max;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemoryWaitPolicy {
     pub(super) timeout: Duration,
-    /// The budget that is charged for the bytes that arrive during the wait. `None` if the kernel
-    /// buffers those bytes, as with HTTP/1.1.
+    /// A second budget, for the bytes that arrive while the body waits for memory. `None` if the
+    /// kernel buffers those bytes, as with HTTP/1.1.
     pub(super) waiting_bodies_budget: Option<&'static MemoryBudget>,
 }
 
 impl MemoryWaitPolicy {
+    /// Waits for memory without a timeout.
     pub(super) const FOREVER: Self = Self { timeout: Duration::MAX, waiting_bodies_budget: None };
 }
 
@@ -46,9 +47,9 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
 {
     let budget = &Budgets::of_process().peer_responses;
-    // `MemoryWaitPolicy::FOREVER` has no timeout, so the defaults below are never used. The permit
-    // is dropped before the body is returned. Otherwise a caller that keeps one response while it
-    // requests the next could deadlock on its own permit.
+    // `MemoryWaitPolicy::FOREVER` has no timeout, so `unwrap_or_default` never falls back below.
+    // The memory permit is dropped before the body is returned. Otherwise a caller that keeps one
+    // response while it requests the next could deadlock on its own permit.
     let permit =
         reserve_declared_length(budget, MemoryWaitPolicy::FOREVER, body).await.unwrap_or_default();
     let collected =
@@ -59,9 +60,9 @@ where
 /// The memory budget did not grant a permit in time.
 pub(super) struct NoMemory;
 
-/// Takes the permit for a body with a declared length. Returns `Ok(None)` if the body is short or
-/// its length is unknown. The permit covers the whole body, because bodies that reserved their
-/// memory piece by piece could deadlock each other.
+/// Reserves memory from `budget` for a body with a declared length. Returns `Ok(None)` if the body
+/// is short or its length is unknown. The permit covers the whole body, because bodies that
+/// reserved their memory piece by piece could deadlock each other.
 pub(super) async fn reserve_declared_length<B: HttpBody>(
     budget: &'static MemoryBudget,
     wait: MemoryWaitPolicy,
@@ -74,9 +75,9 @@ pub(super) async fn reserve_declared_length<B: HttpBody>(
     acquire_permit(budget, wait, bytes).await.map(Some).ok_or(NoMemory)
 }
 
-/// Reads all of `body`, up to `bytes_max` bytes, and returns it with its permit, if it needs one.
-/// Returns `Ok(None)` if the budget grants no permit in time. A body that arrives in one frame is
-/// not copied.
+/// Reads all of `body`, up to `bytes_max` bytes. Returns it with the permit that reserves its
+/// memory in `budget`, unless it is short enough to need none. Returns `Ok(None)` if the budget
+/// grants no permit in time. A body that arrives in one frame is not copied.
 pub(super) async fn collect_with_budget<B>(
     budget: &'static MemoryBudget,
     wait: MemoryWaitPolicy,
@@ -96,7 +97,7 @@ where
             return Err(CollectError::TooLong { read: u64::try_from(length).unwrap_or(u64::MAX) });
         }
         if length > UNBUDGETED_BYTES_MAX && permit.is_none() {
-            // The length was not declared, so the permit must cover the longest allowed body.
+            // The length was not declared, so reserve memory for the longest allowed body.
             let Some(taken) = acquire_permit(budget, wait, bytes_max).await else {
                 return Ok(None);
             };
@@ -120,8 +121,8 @@ where
     Ok(Some((bytes, permit)))
 }
 
-/// Takes a permit for `bytes`, queueing behind earlier waiters. Returns `None` after the timeout,
-/// or immediately if the budget for waiting bodies is exhausted.
+/// Reserves `bytes` of memory from `budget`, queueing behind earlier waiters. Returns `None` after
+/// the timeout, or immediately if too many other bodies are already waiting.
 pub(super) async fn acquire_permit(
     budget: &'static MemoryBudget,
     wait: MemoryWaitPolicy,

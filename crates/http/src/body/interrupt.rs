@@ -13,8 +13,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Body, BodyError, Kind};
 
-/// A handle that ends a body from outside. The original body is then dropped immediately, so its
-/// writer stops even if the caller is not reading.
+/// A handle with which a task other than the writer ends a streamed body. The original body is then
+/// dropped immediately, so its writer stops even if the caller is not reading.
 #[derive(Debug)]
 pub struct Interrupter(Arc<Mutex<InterruptibleState>>);
 
@@ -22,6 +22,7 @@ pub struct Interrupter(Arc<Mutex<InterruptibleState>>);
 #[derive(Debug)]
 pub(super) struct Interruptible {
     state: Arc<Mutex<InterruptibleState>>,
+    /// Cancels the token that `Body::interrupter` has returned, when this body is dropped.
     _reader_gone: DropGuard,
 }
 

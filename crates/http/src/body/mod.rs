@@ -48,7 +48,7 @@ pub struct Body(Kind);
 #[derive(Debug)]
 enum Kind {
     Full(Full<Bytes>),
-    /// A complete body that already has a permit for its memory.
+    /// A complete body whose memory is already reserved in a memory budget.
     Budgeted(Full<Bytes>),
     /// A complete body with trailers.
     WithTrailers(Full<Bytes>, Option<HeaderMap>),
@@ -62,6 +62,7 @@ enum Kind {
 #[derive(Debug)]
 struct Relay {
     body: Incoming,
+    /// When to stop waiting for the other node, and abort the body.
     deadline: Pin<Box<Sleep>>,
 }
 
@@ -86,8 +87,8 @@ impl Body {
         Self(Kind::Full(Full::new(bytes.into())))
     }
 
-    /// Creates a complete body whose memory is already covered by a permit. [`within_budget`] does
-    /// not charge it again.
+    /// Creates a complete body whose memory is already reserved in a memory budget.
+    /// [`within_budget`] does not charge it again.
     #[must_use]
     pub fn counted(bytes: Bytes) -> Self {
         Self(Kind::Budgeted(Full::new(bytes)))
@@ -116,6 +117,8 @@ impl Body {
         (sender, reader_gone, Self(Kind::Channel(channel, guard)))
     }
 
+    /// Creates a body that forwards another node's response, and fails if that is still pending at
+    /// `deadline`.
     pub(super) fn relay(body: Incoming, deadline: Pin<Box<Sleep>>) -> Self {
         Self(Kind::Relay(Relay { body, deadline }))
     }
