@@ -1,5 +1,5 @@
-//! The connection between a client node and a learner's hub, which serves watches. The connection
-//! begins as an HTTP upgrade, and then carries frames in both directions, in the same encoding as a
+//! The connection over which a learner sends watch events to a client node. The connection begins
+//! as an HTTP upgrade, and then carries frames in both directions, in the same encoding as a
 //! [link](super::link).
 //!
 //! Watches use a separate connection so that their events never delay votes or heartbeats.
@@ -54,6 +54,8 @@ pub struct FrameReader {
 #[derive(Debug)]
 pub struct FrameWriter {
     stream: WriteHalf<Stream>,
+    /// This node's current certificates, which decide whether the peer's certificate is still
+    /// trusted.
     tls: Tls,
     peer_tls: Option<Secured>,
 }

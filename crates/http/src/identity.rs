@@ -42,12 +42,13 @@ const EPOCH_HEADER: HeaderName = HeaderName::from_static("paxos-epoch");
 /// omits them.
 pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER, EPOCH_HEADER];
 
-/// The maximum number of characters of a foreign cluster name in error messages. No valid name is
-/// longer.
+/// The length at which error messages truncate the name of another cluster, in characters. No valid
+/// name is longer.
 const CLUSTER_NAME_CHARS_MAX: usize = 63;
 
-/// The paths that a duplicate process may still call, so that `paxosd why` can detect the duplicate
-/// even when it queries the duplicate itself.
+/// The paths that a node still serves to a duplicate, which is a second process with the id of an
+/// existing node. They let `paxosd why` see the other nodes, and so report the problem, even when
+/// it is pointed at the duplicate. Link requests have their own check for duplicates.
 const PATHS_OPEN_TO_DUPLICATES: [&str; 4] = ["/view-logs", "/health", "/metrics", link::PATH];
 
 /// The identity of the cluster that a node or another caller belongs to. Clones share the epoch, so
@@ -57,7 +58,8 @@ pub struct ClusterId {
     name: HeaderValue,
     /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
-    /// The tracker of duplicate processes. `None` unless the caller is a node.
+    /// Detects second processes that use the id of an existing node. `None` unless this identity
+    /// belongs to a node.
     duplicate_detector: Option<DuplicateDetector>,
     /// When a node of another cluster with the same name last called this node.
     same_name_cluster_called_at: Arc<Mutex<Option<Instant>>>,
@@ -123,8 +125,8 @@ impl ClusterId {
         }
     }
 
-    /// Returns this identity for use by a node, which refuses calls from the duplicate processes
-    /// that `duplicates` has detected.
+    /// Returns this identity for use by a node. The node then refuses calls from any process that
+    /// `duplicates` has detected as a second process with an existing node's id.
     #[must_use]
     pub fn with_twins(self, duplicates: DuplicateDetector) -> Self {
         Self { duplicate_detector: Some(duplicates), ..self }
@@ -154,9 +156,9 @@ impl ClusterId {
         self.epoch.read().as_ref().map(|(digest, _)| *digest)
     }
 
-    /// Returns a copy of this identity for a port that other nodes do not call. If another cluster
-    /// with the same name calls that port, the original's `was_called_by_same_name_cluster` is not
-    /// affected.
+    /// Returns a copy of this identity that does not report calls from other clusters with the same
+    /// name: such calls do not affect `was_called_by_same_name_cluster` of the original. Use the
+    /// copy for a port that other nodes do not call.
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_same_name_clusters(self) -> Self {
@@ -164,10 +166,11 @@ impl ClusterId {
     }
 
     /// Returns whether a node of another cluster with the same name has called this node within the
-    /// last `time`, which means that the other cluster takes this node for a member.
+    /// last `time`. Such a call means that the other cluster mistakes this node for one of its
+    /// members.
     ///
-    /// Without TLS, anyone who can reach the node can trigger this. So only the node's health
-    /// status may depend on it.
+    /// Without TLS, anyone who can reach the node can make this `true`. So use the result only for
+    /// the node's health status.
     #[doc(hidden)]
     pub fn was_called_by_same_name_cluster(&self, time: Duration) -> bool {
         let called_at = self.same_name_cluster_called_at.lock();
@@ -226,8 +229,9 @@ impl ClusterId {
         check_same_cluster((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH_HEADER)))
     }
 
-    /// Returns the error for `request` if it comes from a duplicate process or a removed machine,
-    /// unless its path is open to them.
+    /// Returns the error for `request` if it comes from a removed machine, or from a second process
+    /// with the id of an existing node. Requests for `PATHS_OPEN_TO_DUPLICATES` are never
+    /// refused.
     fn duplicate_process_error<B>(&self, request: &Request<B>) -> Option<Problem> {
         let refusal = self.duplicate_detector.as_ref()?.refusal(request.headers())?;
         (!PATHS_OPEN_TO_DUPLICATES.contains(&request.uri().path())).then_some(refusal)
@@ -311,7 +315,8 @@ impl<S: Service> Service for OfCluster<S> {
         }
         let is_link = request.uri().path() == link::PATH;
         let mut response = match self.cluster.check_request_cluster(request.headers()) {
-            // The link handshake compares cluster names itself, and its error names both nodes.
+            // Let a link request through, because the link handshake compares the cluster names
+            // itself, and gives a better error that names both nodes.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
             Err(other) => {
                 let secured = request.extensions().get::<Secured>();

@@ -68,6 +68,6 @@ pub use tls::{Certificates, Tls, TlsMode};
 #[cfg(test)]
 mod fixture;
 
-// The released names of renamed items.
+// Aliases that keep the names of earlier releases working after a rename.
 #[doc(hidden)]
 pub use self::Permission as Right;

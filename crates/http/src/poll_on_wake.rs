@@ -19,6 +19,7 @@ use std::task::{Context, Poll, Wake, Waker};
 #[derive(Debug)]
 pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
+    /// The waker that the last poll gave to `future`. `None` before the first poll.
     flag: Option<Arc<WakeFlag>>,
 }
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::body::{Body, json_bytes};
 
-/// The media type of a problem.
+/// The media type of an error response (RFC 9457).
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
 /// How many acceptors a quorum needs, and how many have replied.
@@ -49,14 +49,16 @@ pub struct Problem(Box<ProblemDocument>);
 /// The JSON form of a [`Problem`], and the headers of its response.
 #[derive(Debug, Clone, Serialize)]
 struct ProblemDocument {
-    /// Always false. Successful responses have `true` here.
+    /// Always `false`. It matches the `ok` field of successful responses, which is `true`.
     ok: bool,
     r#type: String,
     title: &'static str,
     #[serde(serialize_with = "serialize_status_as_number")]
     status: StatusCode,
     detail: String,
+    /// A short text that programs may compare.
     error: String,
+    /// Whether the request was applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +69,7 @@ struct ProblemDocument {
     hint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     request_id: Option<String>,
+    /// Additional JSON fields, which RFC 9457 calls extension members.
     #[serde(flatten)]
     members: BTreeMap<&'static str, Value>,
     #[serde(skip)]
@@ -243,7 +246,8 @@ impl Problem {
         problem
     }
 
-    /// 422: well formed but not possible, such as a key that was used with another value.
+    /// 422: the request is well formed but cannot be carried out, for example because its
+    /// idempotency key was used with another value.
     #[must_use]
     pub fn unprocessable(error: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "unprocessable", "Unprocessable", error)

@@ -58,7 +58,7 @@ struct LookupFailure {
 /// The cached result for one host name, and the state of its lookups.
 #[derive(Debug, Default)]
 struct NameState {
-    /// The last successful result. If it is empty, `failure` has the reason.
+    /// The last successful result. If it is empty, `last_error` has the reason.
     addresses: Vec<SocketAddr>,
     last_error: String,
     /// When the current lookup began, or `None` if no lookup is running.

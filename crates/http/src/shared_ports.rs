@@ -1,4 +1,4 @@
-//! Redirects calls to nodes that share one port with the other nodes of their machine.
+//! Finds the port and path of a node that shares one port with the other nodes of its machine.
 
 use std::fmt;
 use std::sync::Arc;

@@ -23,8 +23,9 @@ pub const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The comment that is sent as a heartbeat.
 pub const HEARTBEAT_TEXT: Bytes = Bytes::from_static(b": still here\n\n");
 
-/// The response header with which a stream promises to report its progress at the requested
-/// interval, in milliseconds. The reader can then treat a few seconds of silence as a failure.
+/// The response header with which an event stream promises to send a progress report at the
+/// interval that the reader requested. The value is that interval in milliseconds. The reader can
+/// then treat a few seconds of silence as a failure.
 pub const PROGRESS_MS: HeaderName = HeaderName::from_static("paxos-progress-ms");
 
 /// Queued events are batched into one chunk until it has this many bytes.
@@ -140,8 +141,8 @@ impl Reader {
         self.read_with_limit(bytes, EVENT_BYTES_MAX)
     }
 
-    /// Like [`Reader::read`], but without a limit on the length of an event. One revision can
-    /// delete all keys of a store, which makes a very long event.
+    /// Like [`Reader::read`], but without a limit on the length of an event. A watch event can be
+    /// very long, because it covers a whole revision, and one revision can delete all keys.
     #[doc(hidden)]
     pub fn read_unlimited(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_with_limit(bytes, usize::MAX).expect("no event is larger than all memory")

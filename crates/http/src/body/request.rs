@@ -22,7 +22,8 @@ use crate::problem::Problem;
 /// that is still sending read the error response, and reuse the connection.
 pub const DISCARD_BYTES_MAX: u64 = 1 << 20;
 
-/// The longest body that is charged to [`Budgets::short_requests`]. Its length must be declared.
+/// The longest request body that is charged to the memory budget [`Budgets::short_requests`]. A
+/// body without a declared length always counts as long.
 const SHORT_REQUEST_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a body waits for its memory budget before the request gets a 429.
@@ -113,7 +114,7 @@ fn no_memory_error() -> Problem {
         .hint("send fewer large requests at once")
 }
 
-/// Implements [`read`], with the budget and the way of waiting as parameters.
+/// Implements [`read`], with the memory `budget` and the policy for waiting on it as parameters.
 pub(super) async fn read_with_budget<B>(
     budget: &'static MemoryBudget,
     wait: MemoryWaitPolicy,
@@ -152,8 +153,8 @@ where
                 // Drain the body. Otherwise a caller that is still sending would see a reset
                 // connection instead of the response.
                 let discarded = async {
-                    // An HTTP/2 body is drained without queueing for a permit, because its unread
-                    // bytes occupy memory in this process.
+                    // Only HTTP/1.1 bodies queue for a permit to be drained. An HTTP/2 body is
+                    // drained at once, because its unread bytes occupy memory in this process.
                     let _permit = if wait.waiting_bodies_budget.is_none() {
                         CONCURRENT_DISCARD_PERMITS.acquire().await.ok()
                     } else {

@@ -10,18 +10,21 @@ const MIB: usize = 1 << 20;
 
 static PROCESS_BUDGETS: Budgets = Budgets::new();
 
-/// All memory budgets of a process. The nodes of a process share each [`MemoryBudget`] here, and
-/// each node creates its own from a [`PerNode`]. `docs/internals/budgets.md` says what happens when
-/// one is full.
+/// All memory budgets of a process.
+///
+/// A [`MemoryBudget`] field is shared by all nodes of the process. A [`PerNode`] field is only a
+/// size, from which each node creates its own budget. `docs/internals/budgets.md` says what happens
+/// when a budget is full.
 #[derive(Debug)]
 pub struct Budgets {
     /// Request bodies that are long or of unknown length, until they are parsed.
     pub long_requests: MemoryBudget,
-    /// Request bodies with a short declared length. They have their own budget, so that a few
-    /// callers who send long bodies slowly do not block them.
+    /// Request bodies with a short declared length. They have their own budget, so that a few slow
+    /// uploads of long bodies cannot block the short requests.
     pub short_requests: MemoryBudget,
-    /// The bytes already received of HTTP/2 bodies that wait for `long_requests` or
-    /// `short_requests`. With HTTP/1.1, the kernel buffers these bytes instead.
+    /// The bytes that have already arrived of HTTP/2 request bodies, while those bodies wait for
+    /// space in `long_requests` or `short_requests`. With HTTP/1.1, the kernel buffers these bytes
+    /// instead.
     pub waiting_requests: MemoryBudget,
     /// Responses of this process, until their callers have read them.
     pub responses: MemoryBudget,
@@ -29,21 +32,22 @@ pub struct Budgets {
     pub peer_responses: MemoryBudget,
     /// Frames that are queued on a node's outbound links, for all peers together.
     pub outbound_frames: PerNode,
-    /// See [`Budgets::inbox`].
+    /// One budget for each role, for its queued incoming messages. See [`Budgets::inbox`].
     inbox_budgets_by_role: [MemoryBudget; 4],
 
-    /// On client nodes: lines of NDJSON requests, until their outcome is known.
+    /// On client nodes: the lines of NDJSON requests. Each line is one write, and is charged until
+    /// the outcome of that write is known.
     pub lines: MemoryBudget,
     /// On client nodes: long writes of etcd's API that are in flight. An unused budget admits a
     /// write of any size.
     pub etcd_writes: MemoryBudget,
     /// On client nodes: watch streams, and the keys that they watch.
     pub watches: MemoryBudget,
-    /// On client nodes: unread events, beyond the 64 KiB that each watch stream may always hold.
-    /// The watch task lends this budget to the streams.
+    /// On client nodes: watch events that callers have not read yet, beyond the 64 KiB that each
+    /// watch stream may always hold. The watch task lends this budget to the streams.
     pub watch_events: PerNode,
-    /// On client nodes: a copy of the newest changes, which is kept while only learners of an older
-    /// release serve watches.
+    /// On client nodes: a copy of the newest key changes. A client node keeps this copy only while
+    /// it must serve watches through learners of an older release.
     pub mirrored_events: PerNode,
 
     /// On client nodes: the JSON text of long values in range responses and of long watch messages,
@@ -53,7 +57,7 @@ pub struct Budgets {
     /// On acceptors: requests that wait for the disk.
     pub acceptor_queue: PerNode,
 
-    /// On learners: events that client nodes of an older release have not read yet.
+    /// On learners: watch events that client nodes of an older release have not read yet.
     pub learner_events: MemoryBudget,
     /// On learners: pieces of long responses, until their callers have read them.
     pub response_pieces: PerNode,
@@ -116,7 +120,8 @@ impl Budgets {
     /// each node in the process.
     #[must_use]
     pub fn total_bytes(&self, nodes: &[Role]) -> usize {
-        // No `..` here: a new budget must not compile until it is part of the sum.
+        // The pattern has no `..`, so adding a budget is a compile error until the budget is
+        // included in the sum.
         let Self {
             long_requests,
             short_requests,

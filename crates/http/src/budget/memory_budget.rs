@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: usize,
+    /// The total bytes of all permits.
     used: AtomicUsize,
     /// Whether `queue` has waiters. A new waiter sets this flag and then reads `used`, while a
     /// released permit lowers `used` and then reads this flag. So at least one of the two sees the
@@ -35,15 +36,20 @@ pub struct Permit<B: Deref<Target = MemoryBudget> = &'static MemoryBudget> {
     bytes: usize,
 }
 
-/// A permit of a budget that belongs to one node.
+/// A permit that holds its budget through an `Arc`. Budgets that belong to a single node use this
+/// type.
 pub type OwnedPermit = Permit<Arc<MemoryBudget>>;
 
+/// The tasks that wait for a permit.
 #[derive(Debug)]
 struct WaiterQueue {
+    /// The key that the next waiter gets in `waiters`. Keys increase, so they give the order of
+    /// arrival.
     next_ticket: u64,
     waiters: BTreeMap<u64, Waiter>,
 }
 
+/// A task that waits for a permit of `bytes` bytes.
 #[derive(Debug)]
 struct Waiter {
     bytes: usize,
@@ -162,8 +168,8 @@ impl MemoryBudget {
         queue.next_ticket += 1;
         queue.waiters.insert(ticket, waiter);
         self.has_waiters.store(true, SeqCst);
-        // A permit that was dropped just before the flag was set did not see this waiter, so check
-        // for free bytes now.
+        // A permit that was dropped just before `has_waiters` was set did not see this waiter, so
+        // check for free bytes now.
         self.grant_bytes_to_waiters(queue);
         WaiterGuard { budget: self, ticket: Some(ticket), bytes }
     }

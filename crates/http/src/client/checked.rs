@@ -10,13 +10,16 @@ use tokio::time::Instant;
 /// The local and the remote address of a connection.
 pub(super) type ConnectionAddresses = (SocketAddr, SocketAddr);
 
-/// How long a check stays valid. Checks must expire, because a new connection may reuse the
-/// addresses of a closed connection.
+/// How long a connection stays trusted after its node was found to belong to the right cluster. The
+/// trust must expire, because a new connection may reuse the addresses of a closed connection.
 const CLUSTER_CHECK_VALIDITY: Duration = Duration::from_secs(10);
 
-/// The connections to nodes of older releases that have passed the cluster check through gossip,
-/// each with the time of the check. An open connection always leads to the same process, so one
-/// check covers many responses.
+/// The connections whose node is known to belong to the caller's cluster, each with the time of the
+/// check.
+///
+/// Nodes of older releases do not name their cluster in responses, so the client checks it with an
+/// extra gossip request. An open connection always leads to the same process, so one check covers
+/// many responses.
 #[derive(Debug, Default)]
 pub(super) struct ClusterCheckedConnections(Mutex<BTreeMap<ConnectionAddresses, Instant>>);
 

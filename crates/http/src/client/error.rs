@@ -55,8 +55,8 @@ pub enum ClientError {
         to: Address,
         /// How the node's cluster differs from the caller's.
         other: OtherCluster,
-        /// Whether the node refused the request for that reason. Otherwise it may have executed the
-        /// request.
+        /// Whether the node refused the request because it came from another cluster. If `false`,
+        /// the node may have executed the request.
         is_refused: bool,
     },
 }
@@ -73,7 +73,8 @@ impl ClientError {
     }
 }
 
-/// A [`ClientError`], with a detail that could otherwise be found only by parsing its message.
+/// A [`ClientError`], together with whether a refused certificate caused it. The error itself has
+/// that detail only in its message.
 #[derive(Debug)]
 pub struct Fault {
     /// What went wrong.

@@ -64,14 +64,17 @@ pub struct ClientLimits {
 pub struct HttpClient {
     pool: Client<Connector, OutgoingBody>,
     tls: Tls,
+    /// The maximum length of a response that is read into memory, in bytes.
     answer_bytes_max: usize,
     /// The token that each request carries.
     bearer: Bearer,
     /// The cluster that the called nodes must belong to, if the caller knows it.
     cluster: Option<ClusterId>,
-    /// Whether the client checks a node's cluster through gossip if the response names no cluster.
+    /// Whether the client sends a gossip request to find out a node's cluster when the node's
+    /// response has no cluster header. Older releases omit that header.
     checks_cluster_by_gossip: bool,
-    /// The connections whose node has passed that gossip check.
+    /// The connections whose node has already confirmed its cluster in the reply to a gossip
+    /// request.
     checked_connections: Arc<ClusterCheckedConnections>,
     shared_ports: SharedPorts,
 }
@@ -124,7 +127,8 @@ impl HttpClient {
         }
     }
 
-    /// Returns this client, changed to call some nodes through `shared_ports`.
+    /// Returns this client, changed to redirect calls as `shared_ports` says. That is needed for
+    /// nodes that share one port with the other nodes of their machine.
     #[must_use]
     pub fn through(self, shared_ports: SharedPorts) -> Self {
         Self { shared_ports, ..self }
@@ -150,9 +154,9 @@ impl HttpClient {
         Self { cluster: Some(cluster), checked_connections: Arc::default(), ..self.clone() }
     }
 
-    /// Like [`HttpClient::within`], for calls by nodes. An older release does not name its cluster
-    /// in the response to a GET. The client asks such a node for its cluster before it trusts the
-    /// response.
+    /// Like [`HttpClient::within`], but also verifies the cluster of nodes of older releases, which
+    /// do not name their cluster in the response to a GET. The client asks such a node for its
+    /// cluster before it trusts the response. Nodes use this for their own calls.
     #[must_use]
     pub fn strictly_within(&self, cluster: ClusterId) -> Self {
         Self { checks_cluster_by_gossip: true, ..self.within(cluster) }
@@ -288,8 +292,8 @@ impl HttpClient {
         uri(scheme, to, path)
     }
 
-    /// Sends `request` to exactly this address, ignoring shared ports, and returns the response as
-    /// soon as its head arrives. There is no timeout.
+    /// Sends `request` to exactly the address `to`, without redirecting it to a port that several
+    /// nodes share. Returns the response as soon as its head arrives. There is no timeout.
     #[doc(hidden)]
     pub async fn open(
         &self,
@@ -357,8 +361,9 @@ impl HttpClient {
         self.pool.request(OutgoingBody::wrap(request))
     }
 
-    /// Checks the cluster of a node of an older release, which names its cluster only in gossip. If
-    /// the gossip request fails or yields no name, the check passes.
+    /// Checks that the node at `to` belongs to `cluster`, by sending it a gossip request. This is
+    /// for older releases, which name their cluster only in gossip replies. If the request fails or
+    /// yields no name, the check passes.
     async fn check_cluster_by_gossip(
         &self,
         cluster: &ClusterId,

@@ -24,8 +24,9 @@ pub struct SharedPool(Mutex<BTreeMap<Address, AddressPool>>);
 struct AddressPool {
     /// Limits the number of concurrent calls.
     call_permits: Arc<Semaphore>,
-    /// The client whose connection pool and certificate all calls use. It is cleared when a call
-    /// fails or gets a 403, so that the next caller's client takes over.
+    /// The client whose connection pool and certificate are used for all calls to this address. The
+    /// field is cleared when a call fails or gets a 403, and the next call then stores its own
+    /// client here.
     shared_client: Option<HttpClient>,
 }
 

@@ -63,15 +63,16 @@ const CHARS_BY_HUFFMAN_CODE_LENGTH: [&[u8]; 15] = [
 #[derive(Debug)]
 pub(super) struct AuthorityRepair<T> {
     io: T,
-    /// Bytes that were read from the socket but not yet passed on: at most one frame and one read.
+    /// Bytes that were read from the socket but not yet passed on to `h2`. This is at most one
+    /// frame plus the bytes of one read.
     buffered: BytesMut,
-    /// How many of the next bytes may be passed on without a check. Some of them may not have
-    /// arrived yet.
+    /// How many of the next bytes may be passed on to `h2` without inspection. Some of them may not
+    /// have arrived yet.
     bytes_cleared_to_pass: usize,
     client_kind: ClientKind,
 }
 
-/// The kind of client, as the first request of a connection reveals it.
+/// Whether the client sends a valid `:authority`, as the first request of the connection reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClientKind {
     Unknown,
@@ -122,8 +123,9 @@ impl<T> AuthorityRepair<T> {
 }
 
 impl<T: Read + Unpin> AuthorityRepair<T> {
-    /// Reads while checking frames. This is never inlined, so that connections that need no checks
-    /// do not pay for zeroing its buffer.
+    /// Reads from the socket, and repairs the `:authority` in the frames that it reads. The
+    /// function is never inlined, so that connections that need no repair do not pay for zeroing
+    /// its buffer.
     #[inline(never)]
     fn poll_read_and_repair(
         &mut self,
@@ -236,8 +238,8 @@ fn find_authority_replacement(frame: &[u8], start: usize) -> Option<(Range<usize
             value.decoded().filter(|decoded| Authority::try_from(decoded.as_slice()).is_err())?;
         return match (is_added_to_table, value.len()) {
             (false, _) => Some((field..position(rest), Vec::new())),
-            // An empty value cannot be repaired: any other value would change the size of the
-            // table.
+            // An empty value cannot be repaired, because any other value would change the size of
+            // the HPACK table.
             (true, 0) => None,
             (true, length) => {
                 Some((value_start..position(rest), hpack_string_of_zero_digits(length)))

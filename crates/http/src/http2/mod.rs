@@ -50,17 +50,17 @@ pub(super) const ALPN_PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
 /// The ALPN name of HTTP/2.
 pub(super) const HTTP2: &[u8] = b"h2";
 
-/// The maximum number of concurrent requests on one connection. Kubernetes keeps a watch open for
-/// each kind of object.
+/// The maximum number of concurrent requests on one connection. The limit is high because
+/// Kubernetes keeps a watch open for each kind of object.
 const CONCURRENT_REQUESTS_MAX: u32 = 4096;
 
 /// The flow-control window of a request: how many bytes of its body a caller may send before the
 /// handler reads them.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
-/// The flow-control window of a request from a caller with a long round-trip time, whose upload a
-/// small window would slow down. The drawback is that fewer such bodies can wait for the memory
-/// budget at once.
+/// The larger flow-control window for requests from a caller with a long round-trip time. A small
+/// window would slow down such a caller's uploads. The drawback is that fewer such bodies can wait
+/// for the memory budget at once.
 const HIGH_LATENCY_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 tokio::task_local! {
@@ -77,9 +77,11 @@ pub(super) fn unread_bytes_max(bytes: usize) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// The flow-control window of the whole connection. It is larger than the budget for bodies that
-/// wait for memory. Waiting bodies could fill a smaller window, and the bodies that hold the memory
-/// could then never finish.
+/// The flow-control window of the whole connection.
+///
+/// Request bodies that wait for memory are not read, so they occupy part of this window. If they
+/// could fill it, the bodies that already hold the memory could never finish. So the window is
+/// larger than the budget for waiting bodies.
 const CONNECTION_WINDOW_BYTES: u32 = CONCURRENT_REQUESTS_MAX * STREAM_WINDOW_BYTES;
 
 /// The maximum number of streams that a caller may open and reset before the connection's task has
@@ -116,7 +118,8 @@ const IDLE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings and shared state that an HTTP/2 connection gets from its server.
 pub(super) struct Http2Connection {
-    /// The connection's slot within the port's connection limit.
+    /// Tracks whether the connection is within the port's connection limit, and which caller it is
+    /// charged to.
     pub(super) quota: Arc<ConnectionQuota>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
@@ -135,8 +138,9 @@ pub(super) struct Http2Connection {
 }
 
 impl Http2Connection {
-    /// Serves the connection until it closes. A connection that gets no slot is closed after its
-    /// first response. `is_high_latency` selects the larger flow-control window.
+    /// Serves the connection until it closes. A connection above the port's connection limit is
+    /// closed after its first response, unless it gets a reserved slot. `is_high_latency` selects
+    /// the larger flow-control window.
     pub(super) async fn serve(
         self,
         stream: Stream,
@@ -148,7 +152,8 @@ impl Http2Connection {
         let unread = UnreadChunks::default();
         let activity = quota.activity.clone();
         let has_slot = quota.has_slot();
-        // Cancelled once a caller without a slot has its response.
+        // Cancelled to close a connection above the port's connection limit, once its caller has a
+        // response.
         let refused = CancellationToken::new();
         // The request handler owns these clones.
         let handler_activity = activity.clone();
@@ -306,8 +311,8 @@ fn adapt_response_headers_to_http2(headers: &mut HeaderMap) {
 #[derive(Debug, Clone)]
 struct RequestExecutor {
     tracker: TaskTracker,
-    /// A weak reference, because the connection owns the tasks, so that they are aborted when it
-    /// closes.
+    /// The running request tasks. The reference is weak because the connection must own the tasks,
+    /// so that they are aborted when it closes.
     request_tasks: Weak<Mutex<RequestTasks>>,
     /// The flow-control window of each request, in bytes.
     stream_window_bytes: u32,
@@ -337,8 +342,8 @@ impl RequestTasks {
         self.0.push(AbortOnDropHandle::new(tokio::spawn(request)));
     }
 
-    /// Removes the finished tasks. Leaves capacity for as many new tasks as remain, so that the
-    /// cost of the next pass is amortized over them.
+    /// Removes the finished tasks. Leaves capacity for as many new tasks as there are running ones,
+    /// which amortizes the cost of the next cleanup.
     fn remove_finished(&mut self) {
         self.0.retain(|task| !task.is_finished());
         let spare = self.0.len().max(4);

@@ -35,6 +35,7 @@ struct UnreadChunk {
     handed_over_at: Instant,
     /// The task that serves the request.
     task: task::Id,
+    /// Set if the caller may leave this response unread for any length of time.
     may_wait: Option<MayWait>,
 }
 
@@ -63,10 +64,12 @@ impl UnreadChunks {
 #[derive(Debug)]
 pub(super) struct ChunkedBody {
     body: BusyBody,
+    /// Set if the caller may leave this response unread for any length of time.
     may_wait: Option<MayWait>,
     /// The part of the current data frame that has not been handed out yet.
     rest_of_frame: Bytes,
-    /// The key of the latest chunk in `unread`, until the connection polls again.
+    /// The key in `unread_chunks` of the chunk that was handed out last. It is cleared when the
+    /// connection polls again.
     latest_chunk_key: Option<usize>,
     unread_chunks: UnreadChunks,
 }

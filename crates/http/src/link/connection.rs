@@ -1,5 +1,6 @@
 //! An outbound link with its own connection, and the queue of frames that wait to be written. Links
-//! to older releases use this instead of a trunk.
+//! to older releases use this, because those releases cannot share one connection among several
+//! links.
 
 use std::collections::VecDeque;
 use std::io;
@@ -58,6 +59,7 @@ pub(super) enum DownReason {
 /// or a sender that calls [`Connection::push_and_write_now`] to avoid waiting for that task.
 pub(super) struct Connection {
     socket: LinkSocket,
+    /// The maximum number of frames that may be queued.
     frames_max: usize,
     queue: Mutex<SendQueue>,
     /// Wakes the link's task when frames are queued and no thread is writing.
@@ -68,6 +70,7 @@ pub(super) struct Connection {
 
 /// The frames that are queued for a connection.
 struct SendQueue {
+    /// The data that is queued, and that no writer has taken yet.
     batch: WriteBatch,
     /// The memory permit for all frames that are queued and not yet written, including their length
     /// fields.
@@ -153,8 +156,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Hands a batch back after a write, whether or not it was written completely, and wakes the
-    /// link's task if anything is left.
+    /// Returns `batch` to the queue after a write, so that any unwritten rest is kept. Wakes the
+    /// link's task if anything is left to write.
     fn finish_write(&self, batch: WriteBatch) {
         let has_more = self.queue.lock().finish_write(batch);
         if has_more || self.socket.has_unsent_tls_data() {
@@ -253,7 +256,8 @@ impl SendQueue {
 /// queue accepts a frame of any size.
 pub(super) fn peer_queue_has_capacity(permit: &OwnedPermit, extra_bytes: usize) -> bool {
     let bytes = permit.bytes().saturating_add(extra_bytes);
-    // Two links that check at the same moment may exceed the limit by a frame.
+    // This check is not atomic, so two links that run it at the same moment may exceed the shared
+    // budget by one frame.
     let exceeds_shared_budget =
         bytes > GUARANTEED_QUEUE_BYTES && extra_bytes > permit.budget().free_bytes();
     permit.bytes() == 0 || bytes <= PEER_QUEUE_BYTES_MAX && !exceeds_shared_budget

@@ -41,18 +41,19 @@ const ADDRESS_HEADER: HeaderName = HeaderName::from_static("paxos-address");
 /// whether the real node is running.
 pub(super) const DUPLICATE_PROCESS_JSON_FIELD: &str = "twin";
 
-/// The first format version whose releases can detect duplicate processes.
+/// The first format version of the releases that can detect a second process with the same node id.
+/// A peer that reports a lower version cannot.
 pub(super) const FIRST_FORMAT_WITH_DUPLICATE_DETECTION: FormatVersion = FormatVersion::new(7);
 
-/// The extra pause before a duplicate process dials again. A duplicate may run for weeks, and
-/// should cause little load.
+/// The extra pause before this process dials again, after a peer has refused it as a duplicate of
+/// the real node. A duplicate may run for weeks, and should cause little load.
 pub(super) const DUPLICATE_REDIAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// A duplicate process that has not called for this long is assumed to have stopped.
 const FORGET_SILENT_DUPLICATE_AFTER: Duration = Duration::from_secs(7);
 
-/// While a duplicate process keeps calling, how often to check which process responds at the node's
-/// address. The address may have been reassigned to the duplicate.
+/// How often to check which process responds at a node's address, while a second process with that
+/// node's id keeps calling. The address may have been reassigned to the second process.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The maximum number of competing processes that are remembered for one node id.
@@ -62,7 +63,8 @@ const OTHER_PROCESSES_PER_NODE_MAX: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CalledFrom(pub IpAddr);
 
-/// A second process with the id of a node, as it is reported to surveys such as `paxosd why`.
+/// A second process that uses the id of an existing node, as it is reported to diagnostic commands
+/// such as `paxosd why`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DuplicateProcess {
     /// The node id that the process uses.
@@ -80,7 +82,8 @@ pub struct DuplicateProcess {
 pub struct Claimant {
     /// The node id that the process claims.
     pub node: NodeId,
-    /// The incarnation, which identifies the process.
+    /// The random number that the process drew at its start, which distinguishes it from other
+    /// processes with the same node id.
     pub incarnation: Incarnation,
     /// The address of the process according to its own configuration.
     pub address: Option<Address>,
@@ -96,7 +99,8 @@ pub enum Unwelcome {
     InDoubt,
     /// The caller is a duplicate: the real node responds at this address.
     Twin(Address),
-    /// The caller was found to be a duplicate earlier, and the real node is down now.
+    /// The caller was earlier found to be a duplicate of the real node, and is still refused
+    /// although the real node is down now.
     Replaced,
 }
 
@@ -111,11 +115,14 @@ pub struct DuplicateDetector(Arc<DetectorState>);
 struct DetectorState {
     me: NodeId,
     incarnation: Incarnation,
+    /// The nodes that the configuration lists.
     listed: Listed,
-    /// A watch channel, so that links wake up when a caller comes into doubt, or a link comes up.
+    /// The known processes of each node id. This is a watch channel so that the links wake up when
+    /// an unverified process calls, or when a link comes up.
     table: watch::Sender<ProcessTable>,
 }
 
+/// The known processes of each node id.
 #[derive(Debug, Default)]
 struct ProcessTable {
     nodes: BTreeMap<NodeId, ProcessesOfNode>,
@@ -134,15 +141,18 @@ struct ProcessesOfNode {
     other_processes: BTreeMap<Incarnation, OtherProcess>,
 }
 
-/// A process that has called with the id of a node, but is not the linked process.
+/// A process that has called with the id of a node, but is not the process to which this node has a
+/// link.
 #[derive(Debug)]
 struct OtherProcess {
+    /// The address of the process according to its own configuration.
     address: Option<Address>,
+    /// The IP address that the process connects from.
     from: Option<IpAddr>,
     first_call_at: Instant,
     last_call_at: Instant,
-    /// When the process was confirmed as a duplicate: the real node responded to a request that was
-    /// sent after `first_call_at`. `None` while the process is in doubt.
+    /// When the process was confirmed as a duplicate, or `None` while that is still unclear. It is
+    /// confirmed when the real node responds to a request that was sent after `first_call_at`.
     confirmed_duplicate_at: Option<Instant>,
 }
 
@@ -152,8 +162,8 @@ impl DuplicateDetector {
         Self(Arc::new(DetectorState { me: me.node, incarnation: me.incarnation, listed, table }))
     }
 
-    /// Records that this process runs `node` at `address`. All nodes of a process have the same
-    /// incarnation.
+    /// Records that this process runs `node` at `address`, which makes any other process with that
+    /// id a duplicate. All nodes of a process have the same incarnation.
     pub fn runs(&self, node: NodeId, address: Address) {
         let real = Some((self.0.incarnation, address));
         let here = ProcessesOfNode {
@@ -192,8 +202,8 @@ impl DuplicateDetector {
         verdict
     }
 
-    /// Returns whether to accept gossip from an older release, which sends no incarnation.
-    /// `address` is the address that the message claims.
+    /// Returns whether to accept a gossip message that does not identify its sending process,
+    /// because it comes from an older release. `address` is the address that the message claims.
     ///
     /// While two processes use the id `node`, the message may come from either, so it is refused.
     /// That does no harm, because this node still sends its own gossip requests to the real node.
@@ -245,7 +255,8 @@ impl DuplicateDetector {
     }
 
     /// Returns the error for a request whose headers identify a known duplicate process, or a node
-    /// that is not admitted. Nothing is recorded, because the caller is not authenticated yet.
+    /// that may not take part in the cluster. The call is not recorded, because the caller is not
+    /// authenticated yet.
     pub(crate) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
         let node = NodeId::new(parse_header(headers, NODE_HEADER, str::parse).ok()?).ok()?;
         if let Some(refusal) = self.0.listed.refusal_if_not_admitted(node, headers) {
@@ -326,9 +337,9 @@ impl DuplicateDetector {
         self.0.table.borrow().nodes.get(&node).is_some_and(ProcessesOfNode::has_unverified_claimant)
     }
 
-    /// Completes when the dialler must check which process responds at the address of `node`:
-    /// immediately for a caller in doubt, and after [`ADDRESS_CHECK_INTERVAL`] while a known
-    /// duplicate keeps calling.
+    /// Completes when the dialler must check which process responds at the address of `node`. That
+    /// is immediately if an unverified process has called with the node's id, and after
+    /// [`ADDRESS_CHECK_INTERVAL`] while a known duplicate keeps calling.
     pub(super) async fn until_address_check_needed(&self, node: NodeId) {
         let has_others = |processes: &ProcessesOfNode| {
             processes
@@ -427,9 +438,9 @@ impl ProcessesOfNode {
             .is_some_and(|other| other.confirmed_duplicate_at.is_some());
         let is_admitted = match &self.real_process {
             Some((real, _)) => *real == incarnation,
-            // A known duplicate must not take over while the real node restarts. The exception is a
-            // node that the configuration does not list: only gossip can give it a new address, so
-            // its successor must be admitted.
+            // No process is linked now. Still refuse a known duplicate, so that it cannot take over
+            // while the real node restarts. But admit it if the configuration does not list the
+            // node, because only the new process's gossip can then announce the node's new address.
             None => !(was_duplicate && is_listed()),
         };
         if is_admitted {
@@ -468,8 +479,8 @@ impl ProcessesOfNode {
     ) {
         self.other_processes.remove(&incarnation);
         self.real_process = Some((incarnation, address));
-        // A process that first called after the request was sent may be the successor of the
-        // process that responded, so it stays in doubt.
+        // Skip any process that first called after the request was sent. It may have replaced the
+        // responding process since, so it stays unverified.
         for other in
             self.other_processes.values_mut().filter(|other| other.first_call_at <= requested_at)
         {

@@ -58,7 +58,8 @@ pub trait Deliver: Send + Sync + 'static {
         frames: Vec<Bytes>,
     ) -> impl Future<Output = Result<(), BadFrame>> + Send;
 
-    /// Like [`Deliver::deliver`], for frames whose payloads may be shared with other frames.
+    /// Like [`Deliver::deliver`], but each frame is split into its own head and a payload buffer
+    /// that other frames may share. This avoids copying the payload.
     #[doc(hidden)]
     fn deliver_parts(
         &self,
@@ -102,7 +103,7 @@ pub struct InboundConfig {
     pub me: Identity,
     /// The names of the peers, for log messages.
     pub names: NodeNames,
-    /// The listed nodes, and the names that their certificates must have.
+    /// The nodes that the configuration lists, and the names that their certificates must have.
     pub listed: Listed,
     /// The certificates of this node, if there is TLS.
     pub tls: Tls,
@@ -114,6 +115,7 @@ pub struct InboundConfig {
 /// one.
 pub struct InboundLinks<D> {
     config: InboundConfig,
+    /// Detects second processes that use the id of an existing node.
     duplicates: DuplicateDetector,
     frame_receiver: D,
     events: mpsc::Sender<LinkEvent>,
@@ -122,16 +124,17 @@ pub struct InboundLinks<D> {
     next_link_id: AtomicU64,
     /// The current link of each peer. The lock is never held across an `await`.
     current_links: Mutex<BTreeMap<NodeId, LinkRegistration>>,
-    /// The tracing span of this node, for links that open inside a trunk, whose task belongs to no
-    /// node.
+    /// The tracing span of this node. Links that open inside a shared connection (a trunk) need it,
+    /// because the task of that connection belongs to no node.
     span: Span,
 }
 
 /// Where the frames of a link come from.
 enum FrameSource {
-    /// The link is part of a trunk.
+    /// The link shares its connection, a trunk, with other links.
     Shared(LinkReceiver),
-    /// The link has its own connection. The bytes were already read from it during the upgrade.
+    /// The link has its own connection. The second field holds the bytes that were already read
+    /// from the connection during the upgrade.
     Dedicated(Stream, Bytes),
 }
 
@@ -185,8 +188,9 @@ impl<D: Deliver> InboundLinks<D> {
         Self::with_twins(config, duplicates, sink, events, shutdown, tracker)
     }
 
-    /// Like [`InboundLinks::new`], but shares `duplicates` with the outbound links, so that the
-    /// duplicate processes which those detect are refused.
+    /// Like [`InboundLinks::new`], but uses the outbound links' detector of duplicate processes. So
+    /// when the outbound links find a second process with a node's id, its inbound links are
+    /// refused too.
     pub fn with_twins(
         config: InboundConfig,
         duplicates: DuplicateDetector,
@@ -220,7 +224,7 @@ impl<D: Deliver> InboundLinks<D> {
     /// - 409 for another cluster, a request for another node, this node's own id, or a duplicate
     ///   process;
     /// - 426 for another protocol or version;
-    /// - 503 if the caller is not listed, or while it may be a duplicate process.
+    /// - 503 if the configuration does not list the caller, or while it may be a duplicate process.
     ///
     /// HTTP/1.0 has no upgrades. Such a request only queries this node's identity, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
@@ -243,7 +247,8 @@ impl<D: Deliver> InboundLinks<D> {
             }
         };
         if self.config.me.write(response.headers_mut()).is_err() {
-            // The peer sent the same cluster name in a header, so a header can contain it.
+            // This should be unreachable: the peer has just sent the same cluster name in a header,
+            // so the name is a valid header value.
             return Problem::conflict("The cluster's name fits no header").into_response();
         }
         if is_identity_query {
@@ -252,7 +257,8 @@ impl<D: Deliver> InboundLinks<D> {
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, UPGRADE_PROTOCOL);
-        // TLS already detects damaged bytes, so an encrypted trunk needs no checksums.
+        // TLS already detects damaged bytes, so an encrypted connection needs only keep-alives, and
+        // no checksums.
         let needed = if caller.secured.is_some() { Checks::KeepAlive } else { Checks::All };
         let checks = Checks::read(request.headers()).map(|offered| offered.min(needed));
         let trunks = self.config.listed.trunks.clone().zip(checks);
@@ -284,8 +290,8 @@ impl<D: Deliver> InboundLinks<D> {
         response
     }
 
-    /// Returns the identity of the calling node, if it belongs to this cluster, is admitted, and
-    /// has the right certificate.
+    /// Returns the identity of the calling node, if that node belongs to this cluster, may take
+    /// part in it, and has the right certificate.
     fn authenticate_peer(
         &self,
         headers: &HeaderMap,
@@ -297,8 +303,8 @@ impl<D: Deliver> InboundLinks<D> {
         Ok(peer)
     }
 
-    /// Like [`Self::authenticate_peer`], but also refuses a caller that is or may be a duplicate
-    /// process.
+    /// Like [`Self::authenticate_peer`], but also refuses a caller that is or may be a second
+    /// process with the id of an existing node.
     fn admit_peer(
         &self,
         headers: &HeaderMap,
@@ -335,8 +341,8 @@ impl<D: Deliver> InboundLinks<D> {
                 ))
                 .hint(format!("run paxosd versions with the same {VERSION} on all nodes")));
         }
-        // If this process is itself a duplicate, refuse links from older releases, which cannot
-        // distinguish it from the real node.
+        // If this process is itself a duplicate of another node, refuse links from older releases.
+        // They cannot distinguish this process from the real node.
         if peer.format < FIRST_FORMAT_WITH_DUPLICATE_DETECTION && self.duplicates.is_twin_itself() {
             return Err(Problem::conflict("Two processes").detail(format!(
                 "another process runs as node {}; correct its address in the configuration",
@@ -348,8 +354,8 @@ impl<D: Deliver> InboundLinks<D> {
                 .detail(format!("this node has the id {} too", me.node))
                 .hint("give each node an id of its own"));
         }
-        // Refuse a request for another node. Accepting it would replace the caller's working link
-        // to this node.
+        // Refuse a request that is meant for a different node. Accepting it would replace the
+        // caller's working link to this node.
         if let Ok(called) = parse_header(headers, CALLED_NODE_HEADER, str::parse::<u8>)
             && called != me.node.get()
         {
@@ -364,8 +370,9 @@ impl<D: Deliver> InboundLinks<D> {
     /// Returns whether the caller's certificate allows it to act as `node`. Always true without
     /// TLS.
     ///
-    /// A node must present its own certificate, so that no node can impersonate another listed
-    /// node. A node that is not listed may have any name that no listed node has.
+    /// A node that the configuration lists must present a certificate with its own name, so that no
+    /// other node can impersonate it. Any other node may present any node certificate that has none
+    /// of the listed names.
     fn certificate_allows_node(&self, node: NodeId, secured: Option<&Secured>) -> bool {
         let Some(Secured { certificate }) = secured else { return true };
         let listed = self.config.listed.nodes();
@@ -419,8 +426,9 @@ impl<D: Deliver> InboundLinks<D> {
                 () = self.duplicates.until_other_process_responds(node, peer.incarnation) => {
                     DownReason::Displaced
                 }
-                // If this process is a duplicate, close the links of older releases. They would
-                // keep a working link even after the node's address has changed.
+                // If this process is a duplicate of another node, close the links from older
+                // releases. Those peers would otherwise keep sending here for as long as the link
+                // works, even after the node's address has changed.
                 () = self.duplicates.until_self_is_duplicate(),
                     if peer.format < FIRST_FORMAT_WITH_DUPLICATE_DETECTION => DownReason::Duplicate,
                 outdated = self.config.tls.until_outdated(secured.as_ref()) => {
@@ -468,7 +476,8 @@ impl<D: Deliver> InboundLinks<D> {
         registration
     }
 
-    /// Unregisters a link, unless a newer link has replaced it, and lets that newer link proceed.
+    /// Removes a link from `current_links`, unless a newer link has already taken its entry. Then
+    /// signals the end of the link, which a newer link may be waiting for.
     fn unregister(&self, node: NodeId, registration: &LinkRegistration) {
         let mut current = self.current_links.lock();
         if current.get(&node).is_some_and(|newest| newest.link == registration.link) {

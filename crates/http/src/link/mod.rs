@@ -57,7 +57,7 @@ use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::Guard;
 
-// The released names of renamed items.
+// Aliases that keep the names of earlier releases working after a rename.
 #[doc(hidden)]
 pub use self::DuplicateDetector as Twins;
 #[doc(hidden)]
@@ -72,14 +72,17 @@ const UPGRADE_PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd/1");
 const NODE_HEADER: HeaderName = HeaderName::from_static("paxos-node");
 const ROLE_HEADER: HeaderName = HeaderName::from_static("paxos-role");
 const INCARNATION_HEADER: HeaderName = HeaderName::from_static("paxos-incarnation");
+/// The header with the version of the message encoding.
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
+/// The header with the highest format version that the sender's binary can read.
 const FORMAT_HEADER: HeaderName = HeaderName::from_static("paxos-format");
 
 /// The header with the id of the node that the dialler wants to reach. Older releases do not send
 /// it.
 const CALLED_NODE_HEADER: HeaderName = HeaderName::from_static("paxos-called");
 
-/// The header with the number of the caller's machine. Older releases do not send it.
+/// The header with the unique number of the machine (host) on which the calling node runs. Older
+/// releases do not send it.
 const MACHINE_HEADER: HeaderName = HeaderName::from_static("paxos-machine");
 
 /// How long a peer may be unresponsive. The connection is closed if, for this long, the peer does
@@ -129,25 +132,31 @@ impl fmt::Debug for NodeNames {
     }
 }
 
-/// The view of the cluster's membership that links need: which nodes the configuration lists, which
-/// names their certificates must have, which ports they share, and which nodes are admitted.
+/// The membership information that links need: the nodes that the configuration lists, the names
+/// that their certificates must have, the ports that they share, and the nodes that may take part
+/// in the cluster.
 #[derive(Clone)]
 pub struct Listed {
-    /// Returns the listed nodes, each with the name that its certificate must have.
+    /// Returns the nodes that the configuration lists, each with the name that its certificate must
+    /// have.
     look_up_listed_nodes: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
+    /// The nodes that may currently take part in the cluster.
     admitted: watch::Receiver<Admitted>,
-    /// The number of this node's machine as a header value, and the local member table.
+    /// The number of this node's machine, as a header value, and this node's copy of the table of
+    /// member machines. The table is used to refuse callers from removed machines.
     machine_number_and_table: Option<(HeaderValue, watch::Receiver<Option<LocalMemberTable>>)>,
-    /// The trunks of this process. If this is `None`, each link has its own connection.
+    /// The trunks of this process: connections that several links share. If this is `None`, each
+    /// link has its own connection.
     trunks: Option<Arc<Trunks>>,
-    /// The current guard. It authorizes links that open inside a trunk, because those bypass the
-    /// HTTP routes.
+    /// The current access rules. They authorize links that open inside a shared connection, because
+    /// such links bypass the HTTP routes and their checks.
     guards: Option<watch::Receiver<Arc<Guard>>>,
 }
 
 impl Listed {
-    /// Creates the view from `look_up`, which returns the listed nodes with their names.
+    /// Creates the membership information from `look_up`, which returns the nodes in the
+    /// configuration with their names.
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
         let (_, admitted) = watch::channel(Admitted::default());
         Self {
@@ -167,16 +176,18 @@ impl Listed {
         Self { admitted, ..self }
     }
 
-    /// Makes links share `trunks` where the peer supports that. `guards` authorizes the links that
-    /// open inside a trunk.
+    /// Makes links to the same address share one connection from `trunks`, if the peer supports
+    /// that. `guards` supplies the access rules that authorize links which open inside such a
+    /// connection.
     #[doc(hidden)]
     #[must_use]
     pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
         Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
-    /// Sets the `number` of this node's machine, and the member table against which the machine
-    /// numbers of callers are checked.
+    /// Sets the `number` of this node's machine, which is sent with each call. Callers send their
+    /// machine's number too, and are refused if `member_table` shows that their machine was
+    /// removed.
     #[doc(hidden)]
     #[must_use]
     pub fn on_machine(
@@ -196,8 +207,8 @@ impl Listed {
         }
     }
 
-    /// Returns the error for a call from `node` if that node is not admitted, or if its machine was
-    /// removed and another machine now has its node id.
+    /// Returns the error for a call from `node` if that node may not take part in the cluster, or
+    /// if its machine was removed and another machine now has its node id.
     fn refusal_if_not_admitted(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
         let refuses = |member_table: &LocalMemberTable| {
             !member_table.accepts(node, parse_header(headers, MACHINE_HEADER, str::parse).ok())
@@ -225,7 +236,8 @@ impl Listed {
         }
     }
 
-    /// Makes links reach some nodes through `shared_ports`.
+    /// Makes links dial through `shared_ports`. That is needed for nodes that share one port with
+    /// the other nodes of their machine.
     #[must_use]
     pub fn through(self, shared_ports: SharedPorts) -> Self {
         Self { shared_ports, ..self }
@@ -248,7 +260,7 @@ impl fmt::Debug for Listed {
     }
 }
 
-/// Identifies an inbound connection. No two connections of a process have the same id.
+/// Identifies an inbound link. No two inbound links of a node have the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
@@ -256,14 +268,14 @@ pub struct LinkId(pub u64);
 /// queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// The link to this node is up, and accepts frames from now on.
+    /// The link to the given peer is up, and accepts frames from now on.
     OutboundUp(NodeId),
-    /// The link to this node is down, and refuses frames from now on. Frames that it accepted
+    /// The link to the given peer is down, and refuses frames from now on. Frames that it accepted
     /// earlier may be lost.
     OutboundDown(NodeId),
-    /// A link from this node is up.
+    /// A link from a peer is up.
     InboundUp {
-        /// The node.
+        /// The peer that has opened the link.
         node: NodeId,
         /// The role that the node has declared.
         role: Role,
@@ -272,10 +284,10 @@ pub enum LinkEvent {
         /// The connection.
         link: LinkId,
     },
-    /// A link from this node is down, and no more frames arrive over it. This event precedes the
-    /// `InboundUp` of a newer link from the same node.
+    /// A link from a peer is down, and no more frames arrive over it. This event precedes the
+    /// `InboundUp` of a newer link from the same peer.
     InboundDown {
-        /// The node.
+        /// The peer that had opened the link.
         node: NodeId,
         /// The connection.
         link: LinkId,

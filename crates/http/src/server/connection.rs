@@ -38,8 +38,8 @@ use crate::problem::Problem;
 use crate::tls::{OpenedPlain, Secured, Tls, TlsMode};
 use crate::{duplex, link};
 
-/// How long a connection above the limit may take to send its request. Nodes send their requests
-/// immediately.
+/// How long a connection above the port's connection limit may take to send its request. The time
+/// can be short, because other nodes send their requests immediately.
 const OVER_LIMIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a connection waits for one more request after the caller's certificate has expired or
@@ -131,7 +131,7 @@ impl Connection {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
             // If the connection must close, this request is still served, because the caller could
-            // not know. Its response announces the close.
+            // not know about the close. The response announces it.
             let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
             let busy = activity.mark_busy();
             let shutdown = &shutdown;
@@ -161,8 +161,8 @@ impl Connection {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = until_caller_certificate_invalid(&tls, secured.as_ref(), &is_outdated) => {}
-                // An eviction only wakes the task. The connection then reads again, and ends if no
-                // request has arrived.
+                // When the connection is evicted to make space for another caller, only wake the
+                // task. The connection then reads again, and ends if no request has arrived.
                 () = async { loop { activity.eviction_notified().await; yield_now().await } } => {}
             }
         });
@@ -201,8 +201,8 @@ fn http1_builder(header_read_timeout: Duration) -> http1::Builder {
     builder
 }
 
-/// Completes when the server is stopping, and has waited long enough for the first request of a
-/// connection.
+/// Completes when the server is stopping and this new connection has had enough time to send its
+/// first request.
 async fn until_shutdown_grace_ends(shutdown: &CancellationToken, activity: &ConnectionActivity) {
     shutdown.cancelled().await;
     activity.until_idle(NEXT_REQUEST_WAIT_AT_SHUTDOWN).await;
@@ -275,7 +275,7 @@ fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
         .detail(format!("the request has {what}; HTTP/1.1 requires exactly one")))
 }
 
-/// Returns the 503 response for a connection above the limit.
+/// Returns the 503 response for a connection above the port's connection limit.
 pub(crate) fn too_many_connections_response(connections_max: usize) -> Response<Body> {
     let mut response = Problem::unavailable("Too many connections", Duration::from_secs(1))
         .detail(format!("all {connections_max} connections of this node are in use"))

@@ -14,7 +14,8 @@ use crate::tls::Certificates;
 /// How long the TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the handshake may continue after its connection was evicted.
+/// How long a TLS handshake may continue after its connection was evicted to make space for another
+/// caller.
 const HANDSHAKE_TIME_AFTER_EVICTION: Duration = Duration::from_millis(200);
 
 /// How long to wait for more bytes if the first ones do not show the protocol yet.
@@ -23,8 +24,8 @@ const PROTOCOL_PEEK_INTERVAL: Duration = Duration::from_millis(5);
 /// The first byte of a TLS handshake. No HTTP request begins with this byte.
 pub(super) const TLS_HANDSHAKE_FIRST_BYTE: u8 = 0x16;
 
-/// A caller whose TLS handshake, which is one round trip, takes at least this long is treated as
-/// distant.
+/// If the TLS handshake takes at least this long, the caller is treated as having high latency. The
+/// handshake is one round trip, so it measures that latency.
 const HIGH_LATENCY_HANDSHAKE_MIN: Duration = Duration::from_millis(10);
 
 /// A connection that is ready for its first request.
@@ -65,7 +66,8 @@ pub(super) async fn detect_protocol_and_handshake(
                 }
                 Ok(Ok(0) | Err(_)) | Err(_) => return None,
             },
-            // The connection was evicted. Keep it if its first bytes have just arrived.
+            // The connection was evicted to make space for another caller. Keep it anyway if its
+            // first bytes have just arrived.
             () = activity.eviction_notified() => {
                 if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
                     return None;

@@ -43,12 +43,13 @@ pub(super) use self::socket::ServedSocket;
 use super::body::Body;
 use super::tls::Tls;
 
-/// How many connections above the limit one port keeps open. Their requests get a 503, unless
-/// another node requests a link, or the caller gets one of the reserved slots.
+/// How many connections one port keeps open above its connection limit, in order to send them
+/// a 503. Two kinds are served instead: a node's request for a link, and a caller that gets one of
+/// the reserved connection slots.
 pub const REFUSALS_MAX: usize = 32;
 
-/// How often idle connections are evicted while no new connection arrives. This is necessary
-/// because the limit may have been lowered.
+/// How often idle connections are closed to get below the connection limit, while no new connection
+/// arrives. This is necessary because the limit may have been lowered.
 const IDLE_EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to pause after a failed `accept`, usually for lack of file descriptors, so that some
@@ -69,8 +70,9 @@ pub trait Service: Send + Sync + 'static {
         Tls::default()
     }
 
-    /// Returns whether the port accepts HTTP/2 connections. A gRPC client keeps using every server
-    /// that accepts them, whatever errors that server returns.
+    /// Returns whether the port accepts HTTP/2 connections. Return `false` to make gRPC clients
+    /// move to another server: they keep using any server that accepts HTTP/2, whatever errors it
+    /// returns.
     #[doc(hidden)]
     fn takes_http2(&self) -> bool {
         true
@@ -192,9 +194,9 @@ pub async fn serve_fairly<S: Service>(
     }
 }
 
-/// Accepts the connections in the backlog of `listener` for as long as there are slots, and then
-/// closes the listener. Their callers may have sent requests already, and closing the listener
-/// first would reset them.
+/// Accepts the connections in the backlog of `listener` for as long as the connection limit allows,
+/// and then closes the listener. Their callers may have sent requests already, and closing the
+/// listener first would reset those connections.
 fn accept_backlog(
     listener: TcpListener,
     take_slot: impl Fn() -> Option<ConnectionSlot>,
@@ -223,14 +225,15 @@ fn is_per_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// The tasks of the connections that were accepted above the limit, oldest first.
+/// The tasks of the connections that were accepted above the port's connection limit, oldest first.
 #[derive(Debug, Default)]
 struct ExcessConnections(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
 
 impl ExcessConnections {
     /// Adds a connection. If there are too many, aborts the oldest, so that silent callers cannot
-    /// keep other nodes out. Waits until that connection is closed, so the limit always holds. A
-    /// connection that has got a reserved slot in the meantime is not aborted.
+    /// keep other nodes out. Waits until the aborted connection is closed, so that the limit always
+    /// holds. A connection that has meanwhile received one of the reserved connection slots is not
+    /// aborted.
     async fn add(&mut self, task: JoinHandle<()>, quota: Weak<ConnectionQuota>) {
         // This gives the connection time to respond before newer ones push it out.
         yield_now().await;

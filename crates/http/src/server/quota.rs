@@ -18,8 +18,8 @@ use super::slots::{ConnectionActivity, ConnectionSlot, ConnectionSlots};
 use crate::{Body, Caller};
 
 tokio::task_local! {
-    /// The address of the caller whose request this task serves. As a request extension, the
-    /// address would cost each call three allocations.
+    /// The address of the caller whose request this task serves. It is a task-local because a
+    /// request extension would cost each request three allocations.
     static CALLED_FROM: Option<IpAddr>;
 }
 
@@ -64,12 +64,14 @@ impl fmt::Display for QuotaOwner {
     }
 }
 
-/// Tracks whether one connection has a slot at its port, and to which caller it is charged.
+/// Tracks whether one connection holds one of its port's limited connection slots, and to which
+/// caller it is charged.
 #[derive(Debug)]
 pub(crate) struct ConnectionQuota {
     slot: Mutex<Option<ConnectionSlot>>,
     pub(crate) activity: Arc<ConnectionActivity>,
-    /// The port's slots, if the service reports its callers through [`Claim`].
+    /// The port's connection slots, if they are shared fairly among callers. In that case the
+    /// service reports each caller through a [`Claim`].
     shared_slots: Option<ConnectionSlots>,
     /// Whether the port was full when the connection was accepted.
     is_above_limit: bool,
@@ -77,8 +79,9 @@ pub(crate) struct ConnectionQuota {
     caller_address: Option<IpAddr>,
 }
 
-/// A request extension through which the service reports the caller of a connection. It is present
-/// while the connection has no slot, or is not charged to any caller yet.
+/// A request extension through which the service tells the server who the connection's caller is,
+/// so that the connection counts against that caller's quota. It is present while the connection is
+/// above the port's limit, or is not charged to any caller yet.
 #[derive(Debug, Clone)]
 pub struct Claim(Weak<ConnectionQuota>);
 
@@ -89,7 +92,8 @@ impl ConnectionQuota {
         connections_max: usize,
         from: Option<IpAddr>,
     ) -> Arc<Self> {
-        // A connection without a slot is never evicted, because it closes soon anyway.
+        // A connection above the limit is never evicted for another caller, because it closes soon
+        // anyway.
         let activity = slot
             .as_ref()
             .map_or_else(|| Arc::new(ConnectionActivity::new()), ConnectionSlot::activity);
@@ -119,8 +123,9 @@ impl ConnectionQuota {
         CALLED_FROM.scope(self.caller_address, service.call(request))
     }
 
-    /// Returns whether `request` is passed to the service, instead of being refused with a 503.
-    /// Adds a [`Claim`] to the request if the service must still report the caller.
+    /// Returns `true` if `request` is passed to the service, and `false` if it must get a 503
+    /// because the port is full. Adds a [`Claim`] to the request if the service has yet to identify
+    /// the caller.
     pub(crate) fn admit_request<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
         if self.shared_slots.is_none() {
             return self.has_slot();
@@ -133,8 +138,8 @@ impl ConnectionQuota {
 }
 
 impl Claim {
-    /// Charges the connection to `caller`. Returns the 503 response if the port has no slot for
-    /// that caller, and `None` if the request may proceed.
+    /// Charges the connection to `caller`. Returns the 503 response if the port has no connection
+    /// slot left for that caller, and `None` if the request may proceed.
     ///
     /// Pass `None` for a request that needs no authentication, such as a login. A later request
     /// then identifies the caller.
@@ -144,8 +149,8 @@ impl Claim {
         let mut slot = quota.slot.lock();
         let connections_max = quota.connections_max;
         if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::has_quota_owner) {
-            // Release a reserved slot that an earlier anonymous request took, before trying to get
-            // one for this caller.
+            // An earlier anonymous request may have taken one of the reserved connection slots.
+            // Release that slot before trying to take one for this caller.
             *slot = None;
             *slot = quota.shared_slots.as_ref()?.take_reserved(
                 connections_max,

@@ -24,25 +24,27 @@ use crate::body::{Body, BodyError};
 /// as there are idle connections to evict.
 const FREE_SLOTS_DIVISOR: usize = 16;
 
-/// The most slots that are kept free.
+/// The maximum number of connection slots that are kept free for new callers.
 const FREE_SLOTS_MAX: usize = 32;
 
-/// How long a connection is safe from eviction after a response, because the caller's next request
-/// may be on its way. The newest connections get the same time for their first request.
+/// How long a connection must be idle after a response before it may be evicted, because the
+/// caller's next request may be on its way. The newest connections get the same time for their
+/// first request.
 const IDLE_TIME_BEFORE_EVICTION_MIN: Duration = Duration::from_millis(200);
 
 /// How many extra connections a full port still serves. They are reserved for callers that use less
-/// than half of the port's connection limit. If that limit is smaller than this number, the reserve
-/// is reduced to the limit.
+/// than half of the port's connection limit. A port whose limit is below this number reserves only
+/// as many connections as its limit.
 pub const RESERVED_CONNECTIONS: usize = 64;
 
-/// The connection slots of one port. Clones share them.
+/// The slots that limit the number of connections of one port. Each served connection holds one
+/// slot. Clones share the slots.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionSlots(Arc<Mutex<SlotTable>>);
 
 #[derive(Debug, Default)]
 struct SlotTable {
-    /// The number for the next slot.
+    /// The number that identifies the next connection slot to be taken.
     next_slot_number: u64,
     /// The state of each connection that holds a slot, by slot number.
     activity_by_slot: BTreeMap<u64, Arc<ConnectionActivity>>,
@@ -59,10 +61,11 @@ pub(super) struct ConnectionSlot {
     quota_owner: Option<QuotaOwner>,
 }
 
-/// Whether a connection is busy, idle or evicted.
+/// Whether a connection is busy, idle, or evicted to make space for another caller.
 #[derive(Debug)]
 pub(crate) struct ConnectionActivity {
     state: Mutex<ActivityState>,
+    /// Notified when the connection is evicted.
     eviction: Notify,
 }
 
@@ -75,7 +78,8 @@ struct ActivityState {
     last_active_at: Instant,
     /// Whether the caller has ever sent a request on this connection.
     has_sent_request: bool,
-    /// Whether another caller needs the slot. This is set only on an idle connection.
+    /// Whether the connection should close because another caller needs its slot. This is set only
+    /// on an idle connection.
     is_evicted: bool,
 }
 
@@ -84,15 +88,15 @@ struct ActivityState {
 pub(crate) struct BusyGuard(Arc<ConnectionActivity>);
 
 impl ConnectionSlots {
-    /// Takes a slot if fewer than `connections_max` are in use.
+    /// Takes a connection slot if fewer than `connections_max` are in use.
     pub(super) fn take(&self, connections_max: usize) -> Option<ConnectionSlot> {
         self.take_if_allowed(Arc::new(ConnectionActivity::new()), |taken| {
             taken.activity_by_slot.len() < connections_max
         })
     }
 
-    /// Takes a reserved slot above `connections_max`. Returns `None` if the reserve is used up, or
-    /// if `holder` already holds half of `connections_max`.
+    /// Takes one of the extra connection slots above `connections_max`. Returns `None` if all extra
+    /// slots are in use, or if `holder` already holds half of `connections_max`.
     pub(super) fn take_reserved(
         &self,
         connections_max: usize,
@@ -226,8 +230,8 @@ impl ConnectionActivity {
         let mut state = self.state.lock();
         state.busy_count += 1;
         state.has_sent_request = true;
-        // A pipelined request may have been read together with an earlier one, so that no read has
-        // recorded activity for it.
+        // Record activity here too. A pipelined request may have been read together with an earlier
+        // one, in which case no read has recorded activity for it.
         state.record_activity();
         drop(state);
         BusyGuard(Arc::clone(self))
@@ -238,7 +242,7 @@ impl ConnectionActivity {
         self.eviction.notified().await;
     }
 
-    /// Completes when the connection is evicted.
+    /// Completes when the connection is evicted, which means that another caller needs its slot.
     pub(super) async fn until_evicted(&self) {
         // Check again after each notification, because a request may have cancelled the eviction.
         while !self.is_evicted() {
@@ -292,7 +296,7 @@ impl ConnectionActivity {
         assert!(self.evict_if_unchanged(state));
     }
 
-    /// Records that the caller is active, which cancels an eviction.
+    /// Records that the caller is active, which cancels a pending eviction of its connection.
     pub(super) fn record_activity(&self) {
         self.state.lock().record_activity();
     }

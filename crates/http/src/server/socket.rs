@@ -26,8 +26,8 @@ pub(crate) struct ServedSocket {
     /// Keeps the connection busy while a write is blocked on the caller. The rest of a long
     /// response may still be buffered at that time.
     blocked_write_guard: Option<BusyGuard>,
-    /// Whether reads ignore an eviction, because the protocol (HTTP/2) closes the connection
-    /// itself.
+    /// Whether reads continue normally after the connection was evicted for another caller. This is
+    /// set for HTTP/2, which closes the connection itself.
     ignores_eviction: bool,
 }
 
@@ -41,8 +41,8 @@ impl ServedSocket {
         }
     }
 
-    /// Wraps the socket of an HTTP/2 connection. HTTP/2 can announce the close to the caller, so
-    /// reads ignore an eviction.
+    /// Wraps the socket of an HTTP/2 connection. Reads continue after the connection is evicted for
+    /// another caller, because HTTP/2 can announce the close and perform it gracefully.
     pub(crate) fn for_http2(stream: Stream, activity: Arc<ConnectionActivity>) -> Self {
         Self { ignores_eviction: true, ..Self::new(stream, activity) }
     }

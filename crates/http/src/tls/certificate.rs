@@ -43,14 +43,14 @@ pub struct Certificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// When the certificate was presented.
     presented_at: UnixTime,
-    /// A cache for [`Issuers::issued`]: the digest of the last issuers that checked this
-    /// certificate, with the result in the lowest bit. So a connection verifies signatures once,
-    /// and not for each request.
+    /// A cache for [`Issuers::issued`]: the digest of the last set of CAs that checked this
+    /// certificate, with the result in the lowest bit. With it, signatures are verified once for
+    /// each connection instead of for each request.
     cached_issuer_verdict: Arc<AtomicU64>,
 }
 
-/// The names that the certificate of a listed node must have. Each node checks its own certificate
-/// for them when it starts.
+/// The names that a node's certificate must have, for a node that the configuration lists. Each
+/// node checks its own certificate for these names when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedNode {
     /// The name of the node.
@@ -143,9 +143,11 @@ impl Certificate {
                 || has_address())
     }
 
-    /// Returns whether the certificate identifies a node. The name and host of a node that is not
-    /// `listed` are unknown, so for such a node `localhost`, 127.0.0.1 and any further name are
-    /// enough (ADR 0039).
+    /// Returns whether the certificate identifies a node.
+    ///
+    /// It does if it has the name and the hosts of one of the `listed` nodes. It also does if it
+    /// has `localhost`, 127.0.0.1 and any further name, because the name and host of a node outside
+    /// the configuration are unknown (ADR 0039).
     #[must_use]
     pub fn has_names_of_a_node(&self, listed: &[ListedNode]) -> bool {
         let belongs_to = |node: &ListedNode| {
@@ -154,8 +156,9 @@ impl Certificate {
         self.is_of_a_node() && (self.has_standard_node_names || listed.iter().any(belongs_to))
     }
 
-    /// Returns the certificate's names that look like the node names of a machine, such as
-    /// `acceptor3`. There are none unless the certificate could belong to a node.
+    /// Returns the certificate's DNS names that consist of a role and a number, such as
+    /// `acceptor3`. The nodes of a machine have such names. Returns none unless the certificate
+    /// could belong to a node.
     pub(crate) fn machine_node_names(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str).filter(|name| {
             let role = name.trim_end_matches(|character: char| character.is_ascii_digit());
@@ -211,7 +214,7 @@ impl fmt::Debug for Certificate {
 
 impl Issuers {
     /// Parses the CAs in the PEM `texts`. The verifier also accepts a client without a certificate,
-    /// because the guard decides later what such a client may do.
+    /// because the access check of each request decides what such a client may do.
     pub(super) fn read(texts: &[&str]) -> Result<Self, TlsError> {
         let roots = Arc::new(parse_root_store(texts)?);
         let verifier =

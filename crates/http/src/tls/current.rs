@@ -1,5 +1,5 @@
-//! Holds the current certificates, which can be replaced at run time, and detects connections that
-//! they no longer allow.
+//! Holds the current certificates, which can be replaced at run time. Also detects open connections
+//! that must close after such a change.
 
 use std::future::pending;
 use std::io;
@@ -36,8 +36,8 @@ pub enum Outdated {
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
     certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
-    /// An address, and the host name that the certificate at that address must be valid for, in
-    /// place of the address itself.
+    /// An address and a host name. When this process connects to the address, it verifies the
+    /// peer's certificate against the host name instead.
     verified_name_override: Arc<Mutex<Option<(String, String)>>>,
 }
 
@@ -53,9 +53,9 @@ impl Tls {
         self.certificates.borrow().clone()
     }
 
-    /// Makes connections to the given address verify the certificate against the given host name.
-    /// This is for calling a node at the address where it listens, which its certificate may not
-    /// name.
+    /// Sets an address and a host name: connections to the address then verify the peer's
+    /// certificate against the host name. This is needed to call a node at its listening address,
+    /// which its certificate may not contain.
     #[doc(hidden)]
     pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
         *self.verified_name_override.lock() = address_and_host;

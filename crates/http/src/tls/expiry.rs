@@ -9,16 +9,16 @@ use x509_parser::certificate::X509Certificate;
 
 use super::pem::{decode_pem, parse_der};
 
-/// A certificate whose total lifetime is not known should be replaced when it has fewer days left
-/// than this.
+/// A certificate counts as expiring soon when it has fewer days left than this. The threshold is
+/// used where the certificate's total lifetime is not known.
 const EXPIRES_SOON_BELOW_DAYS: u64 = 30;
 
 /// A certificate is due for renewal in the last `1 / RENEWAL_LIFETIME_DIVISOR` of its lifetime.
 /// Automatic renewals happen earlier: cert-manager renews when a third is left.
 const RENEWAL_LIFETIME_DIVISOR: u64 = 5;
 
-/// A certificate becomes due for renewal at most this many days before it expires, so that a
-/// long-lived CA is not reported for years.
+/// A certificate becomes due for renewal at most this many days before it expires. Without this
+/// cap, a long-lived CA would cause renewal warnings for years.
 const RENEWAL_WINDOW_DAYS_MAX: u64 = 180;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
@@ -38,7 +38,8 @@ pub enum Position {
     Ca(String),
 }
 
-/// When a chain stops working, and because of which certificate.
+/// The time at which a certificate chain stops working, and the certificate whose expiry causes
+/// that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     /// The time, in seconds since 1970.

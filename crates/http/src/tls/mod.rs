@@ -57,7 +57,7 @@ pub enum TlsMode {
     /// Callers may connect with or without TLS. This process uses TLS if the other side supports
     /// it.
     Optional,
-    /// Everything but probes must be encrypted.
+    /// All requests must be encrypted, except health probes.
     Required,
 }
 
@@ -91,7 +91,8 @@ pub enum TlsError {
     /// The file cannot be parsed.
     #[error("the {0} is damaged: {1}")]
     Damaged(&'static str, String),
-    /// The key belongs to another certificate, or something else is wrong with both.
+    /// The private key does not match the certificate, or the TLS library rejects the pair for
+    /// another reason.
     #[error("the certificate and the key cannot be used: {0}")]
     Unusable(String),
     /// The other nodes would refuse the certificate.
@@ -108,9 +109,9 @@ pub struct Secured {
     pub certificate: Option<Arc<Certificate>>,
 }
 
-/// A request extension that marks an unencrypted request whose connection was opened while that was
-/// still allowed. If TLS has become required since, the request is served and the connection is
-/// then closed. So no request is lost in the change.
+/// A request extension that marks an unencrypted request on a connection that was opened before TLS
+/// became required. Such a request is still served, and its connection is then closed, so that no
+/// request is lost when TLS becomes required.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenedPlain;
 
@@ -130,7 +131,8 @@ pub struct Certificates {
     recent_warnings: Mutex<BTreeMap<String, Instant>>,
     pem: Pem,
     client_config: Arc<ClientConfig>,
-    /// `None` if this process has no certificate of its own.
+    /// This process's own certificate and server configuration. `None` if the process has no
+    /// certificate.
     own_identity: Option<NodeTls>,
     /// A URI scheme that encodes the mode and the trusted CAs. The client's pool keys connections
     /// by scheme, so it does not reuse those that were opened under other settings.
@@ -142,7 +144,9 @@ pub struct Certificates {
 /// The TLS state that exists only if the process has its own certificate, as every node does.
 struct NodeTls {
     server_config: Arc<ServerConfig>,
+    /// The certificate that this process presents.
     own: Certificate,
+    /// When each certificate of this process's chain should be replaced.
     renewals: Vec<Renewal>,
     /// Verifies the certificates of the nodes that this node calls.
     server_verifier: Arc<dyn ServerCertVerifier>,
@@ -184,8 +188,8 @@ impl Certificates {
         Self::build(pem, suites, false)
     }
 
-    /// Like `read_with`, for a separate port for callers. That port requests client certificates
-    /// only if `pem` has CAs for callers.
+    /// Like `read_with`, for the separate port on which a node serves only external callers. That
+    /// port requests client certificates only if `pem` has CAs for callers.
     #[doc(hidden)]
     pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::build(pem, suites, true)
@@ -254,9 +258,11 @@ impl Certificates {
         })
     }
 
-    /// Verifies this node's own certificate as the other nodes will, which call this node by these
-    /// `names`. An expired certificate passes, because it would not help if the node rejected its
-    /// other files too.
+    /// Verifies this node's own certificate in the same way as the other nodes will. `names` are
+    /// the names by which they call this node.
+    ///
+    /// Expiry is not an error here, because rejecting the node's other credential files along with
+    /// the certificate would not help.
     ///
     /// # Errors
     /// When the other nodes would refuse the certificate.
@@ -300,8 +306,8 @@ impl Certificates {
         let Some((own, intermediates)) = certificate.chain.split_first() else { return false };
         match issuers.verifier.verify_client_cert(own, intermediates, UnixTime::now()) {
             Ok(_) => true,
-            // This verifies a client certificate, so a certificate that is valid only for servers
-            // fails on its purpose. That does not mean that its CA is distrusted.
+            // The check above is for client certificates, so a certificate that is valid only for
+            // servers fails with a purpose error. That does not mean that its CA is distrusted.
             Err(rustls::Error::InvalidCertificate(certificate_error)) => {
                 is_validity_period_error(&certificate_error)
                     || matches!(
@@ -314,7 +320,8 @@ impl Certificates {
         }
     }
 
-    /// Returns the CAs whose certificates identify callers by their common names.
+    /// Returns the CAs that certify callers. A caller with a certificate from one of them is
+    /// identified by that certificate's common name.
     #[must_use]
     pub fn issuers(&self) -> Option<&Issuers> {
         self.own_identity.as_ref().map(|node| &node.caller_cas)
@@ -424,8 +431,8 @@ impl Certificates {
         None
     }
 
-    /// Returns a hint to append to the reason for a refusal, because callers' certificates have
-    /// other requirements than those of nodes. The hint may be empty.
+    /// Returns a hint about the requirements for callers' certificates, which differ from those for
+    /// nodes. The hint is appended to the warning about a refused handshake, and may be empty.
     fn hint_for_callers(&self, error: &io::Error) -> &'static str {
         use CertificateError::{
             BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer,

@@ -1,5 +1,5 @@
-//! The transport of an outbound link: a trunk, or a separate connection for a peer of an older
-//! release.
+//! The transport of an outbound link: either a trunk, which is a connection that several links
+//! share, or a separate connection for a peer of an older release.
 
 use std::io;
 use std::sync::Arc;
@@ -26,15 +26,15 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transport that carries the frames of one open outbound link.
 pub(super) enum LinkTransport {
-    /// A link inside a trunk.
+    /// The link shares its connection, a trunk, with other links.
     Shared(LinkSender),
     /// A separate connection, with the peer's incarnation and TLS details.
     Dedicated(Box<Connection>, Incarnation, Option<Secured>),
 }
 
 impl LinkTransport {
-    /// Opens a link to `node`: inside the existing trunk to its address if possible, and otherwise
-    /// over a new connection.
+    /// Opens a link to `node`. Uses the existing shared connection (trunk) to its address if
+    /// possible, and otherwise a new connection.
     pub(super) async fn open(
         node: NodeId,
         address: &Address,
@@ -54,8 +54,8 @@ impl LinkTransport {
         };
         let Some(trunks) = &config.listed.trunks else { return dial_new().await };
         let route = trunks.dial_state_for(config.listed.locate(address).0);
-        // The lock is held during the dial below, so that other links to this address wait for the
-        // new trunk instead of each opening a connection.
+        // The lock is held during the dial below, so that other links to this address wait and then
+        // share the new connection, instead of each opening its own.
         let mut route_state = route.lock().await;
         let Some(trunk) = route_state.trunk.upgrade().filter(|trunk| trunk.is_open()) else {
             if route_state.is_older_release {
@@ -73,7 +73,8 @@ impl LinkTransport {
         let covers = |secured: &Secured| {
             secured.certificate.as_ref().is_some_and(|certificate| certificate.is_of(&name))
         };
-        // Use the trunk only if the certificate at its other end is also valid for `node`.
+        // Use the shared connection only if the certificate at its other end is also valid for
+        // `node`.
         if trunk.secured.as_ref().is_none_or(covers)
             && let Some(link_sender) =
                 trunk.request_link(&link_headers(node, config, duplicates)?, budget)
@@ -84,14 +85,15 @@ impl LinkTransport {
                 Ok(Status::Open) => return Ok(Self::Shared(link_sender)),
                 Ok(Status::NotStarted) => return Err(io::Error::other("it is starting").into()),
                 Err(_) => return Err(DialError::Timeout(config.connect_timeout)),
-                // A refusal inside a trunk carries no reason. Dial separately, which either
-                // succeeds or returns the reason.
+                // A refusal over a shared connection carries no reason. So dial a separate
+                // connection, which either succeeds or returns the reason.
                 Ok(Status::Requested | Status::Ended(_)) => {}
             }
         }
         dial_new().await
     }
 
+    /// Returns the shared connection that carries this link, or `None` if the link has its own.
     pub(super) const fn trunk(&self) -> Option<&Arc<Trunk>> {
         match self {
             Self::Shared(link_sender) => Some(&link_sender.trunk),
@@ -124,7 +126,7 @@ impl LinkTransport {
         }
     }
 
-    /// Queues a frame, which the task of the link or trunk writes later.
+    /// Queues a frame. The task of the connection writes it later.
     pub(super) fn push(
         &self,
         to: NodeId,

@@ -23,18 +23,25 @@ use crate::link::connection::DownReason;
 use crate::link::duplicates::{DUPLICATE_REDIAL_PAUSE, DuplicateDetector};
 use crate::poll_on_wake::PollOnWake;
 
+/// The task that keeps the outbound link to one peer open.
 pub(super) struct Dialler {
+    /// The peer to dial.
     pub(super) node: NodeId,
     pub(super) config: Arc<LinksConfig>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) address: watch::Receiver<Address>,
+    /// Publishes the open link to the threads that send frames.
     pub(super) current_transport: CurrentTransport,
     /// Notified when the peer has opened a link to this node, which shows that it is running again.
     pub(super) inbound_link_opened: Arc<Notify>,
+    /// The memory budget for the queued frames of all of this node's links.
     pub(super) budget: Arc<MemoryBudget>,
+    /// The number of this node's open links to peers that cannot read the newest format version.
     pub(super) old_format_peer_count: Arc<AtomicUsize>,
+    /// Detects second processes that use the id of an existing node.
     pub(super) duplicates: DuplicateDetector,
     pub(super) stop: CancellationToken,
+    /// Randomizes the pauses between dials.
     pub(super) rng: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.
     pub(super) last_logged_error: Option<String>,
@@ -82,8 +89,8 @@ impl Dialler {
                     );
                     self.run_link(Arc::new(carrier), &address).await;
                     self.duplicates.on_link_down(self.node, incarnation);
-                    // Reset the backoff only after a link that lasted. A peer that accepts links
-                    // and drops them at once is dialled with growing pauses.
+                    // Reset the backoff only if the link stayed up for a while. A peer that accepts
+                    // links and drops them at once is dialled with growing pauses.
                     if linked_at.elapsed() >= self.config.retry_max {
                         backoff = Backoff::default();
                     }
@@ -102,8 +109,8 @@ impl Dialler {
                 () = stop.cancelled() => return,
                 changed = self.address.changed() => if changed.is_err() { return },
                 () = sleep(pause) => {}
-                // The peer has called, so retry now. It may have a new IP address, which only the
-                // next lookup finds.
+                // The peer has opened a link to this node, so it is running: retry now. It may have
+                // a new IP address, which only the next DNS lookup finds.
                 () = peer_has_connected, if has_failed && !is_duplicate => {
                     backoff = Backoff::default();
                 }
@@ -159,8 +166,8 @@ impl Dialler {
         self.old_format_peer_count.fetch_sub(is_old, Ordering::Relaxed);
         match (&*carrier, &end) {
             (LinkTransport::Dedicated(connection, ..), _) => connection.close(),
-            // The trunk leads to the wrong process or has outdated TLS. Close all of it, so that
-            // the next link does not open inside the same connection.
+            // The shared connection leads to the wrong process, or its TLS session is no longer
+            // acceptable. Close the whole connection, so that the next link does not reuse it.
             (LinkTransport::Shared(link_sender), DownReason::Moved | DownReason::Outdated(_)) => {
                 link_sender.trunk.close_all(&end.to_string());
             }
@@ -174,10 +181,11 @@ impl Dialler {
         self.report_event(LinkEvent::OutboundDown(node)).await;
     }
 
-    /// Completes when another process calls as the peer, and the process `linked` no longer
-    /// responds at the peer's address. A link can stay up in that situation: the address has
-    /// changed, its name resolves to another machine, or the machine has died without closing the
-    /// connection.
+    /// Completes when the peer has been replaced: another process calls with the peer's id, and the
+    /// process `linked` no longer responds at the peer's address.
+    ///
+    /// The old link does not always break in that situation. The address may have changed, its name
+    /// may resolve to another machine, or the machine may have died without closing the connection.
     async fn until_peer_moved(&self, linked: Incarnation) {
         let Self { node, config, duplicates, .. } = self;
         loop {

@@ -1,7 +1,8 @@
 //! The dialling side of links, with a queue of frames for each peer.
 //!
 //! `dialler` has the task that keeps the link to one peer open. `carrier` writes the link's frames,
-//! to a trunk or to a separate connection. `upgrade` opens a connection and performs the handshake.
+//! to a shared connection (a trunk) or to a separate one. `upgrade` opens a connection and performs
+//! the handshake.
 
 mod carrier;
 mod dialler;
@@ -44,7 +45,7 @@ pub struct LinksConfig {
     pub bearer: Bearer,
     /// The certificates of this node, if there is TLS.
     pub tls: Tls,
-    /// The listed nodes, and the names that their certificates must have.
+    /// The nodes that the configuration lists, and the names that their certificates must have.
     pub listed: Listed,
     /// The names of the peers, for log messages.
     pub names: NodeNames,
@@ -71,7 +72,7 @@ pub enum SendError {
     /// There is no connection to the node now.
     #[error("the link to node {0} is down")]
     Down(NodeId),
-    /// The node has no address.
+    /// No address has been set for the node.
     #[error("node {0} is not known")]
     Unknown(NodeId),
     /// The frame is longer than allowed.
@@ -95,12 +96,13 @@ pub struct Links {
     tracker: TaskTracker,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
-    /// The lock is never held across an `await`.
+    /// The dialler task of each peer. The lock is never held across an `await`.
     peers: RwLock<BTreeMap<NodeId, DiallerHandle>>,
     /// The budget for the queued frames of all peers together.
     budget: Arc<MemoryBudget>,
     /// The number of open links to binaries that cannot read the newest format version.
     old_format_peer_count: Arc<AtomicUsize>,
+    /// Detects second processes that use the id of an existing node.
     duplicates: DuplicateDetector,
 }
 
@@ -113,8 +115,8 @@ struct DiallerHandle {
     stop: CancellationToken,
 }
 
-/// The carrier of a peer's link, or `None` while the link is down. Each carrier has its own queue,
-/// so frames that were queued for a broken link are never sent over a later link.
+/// The transport of a peer's link, or `None` while the link is down. Each transport has its own
+/// queue, so frames that were queued for a broken link are never sent over a later link.
 #[derive(Clone, Default)]
 struct CurrentTransport(Arc<RwLock<Option<Arc<LinkTransport>>>>);
 
@@ -158,8 +160,8 @@ impl Links {
     }
 
     /// Sets the address of `node`, and keeps a link to it from now on. If the node is being
-    /// dialled, dialling restarts with the new address. A link that is up stays open, until another
-    /// process calls as `node`. Must run inside a tokio runtime.
+    /// dialled, dialling restarts with the new address. A link to the old address stays open until
+    /// another process calls with the id of `node`. Must run inside a tokio runtime.
     pub fn set_address(&self, node: NodeId, address: Address) {
         let mut peers = self.peers.write();
         if let Some(peer) = peers.get(&node) {
@@ -224,7 +226,8 @@ impl Links {
         self.send_parts(node, frame.into())
     }
 
-    /// Like [`Links::send`], for a frame whose payload may be shared with other frames.
+    /// Like [`Links::send`], but the frame is split into its own head and a payload buffer that
+    /// other frames may share. This avoids copying the payload.
     #[doc(hidden)]
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.check_frame_size(&frame)?;
@@ -238,8 +241,8 @@ impl Links {
         self.send_all_now(vec![(node, frames.into_iter().map(Parts::from).collect())])
     }
 
-    /// Like [`Links::send_now`], for several nodes. The frames that share a trunk are written
-    /// together.
+    /// Like [`Links::send_now`], for several nodes. Frames whose links share a connection are
+    /// written together.
     #[doc(hidden)]
     pub fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
         let mut refused = Vec::new();
@@ -282,7 +285,8 @@ impl Links {
         peer.current_transport.get().ok_or(SendError::Down(node))
     }
 
-    /// Returns the tracker of duplicate processes, which these links keep up to date.
+    /// Returns the detector of duplicates: second processes that use the id of an existing node.
+    /// These links keep it up to date.
     #[must_use]
     pub const fn twins(&self) -> &DuplicateDetector {
         &self.duplicates
@@ -294,7 +298,8 @@ impl Links {
         self.old_format_peer_count.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns whether there is a link to paxosd 0.2.0 or older, which has no trunks.
+    /// Returns whether there is a link to paxosd 0.2.0 or older. Those releases have no trunks, so
+    /// each link to them needs its own connection.
     #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read();

@@ -51,7 +51,8 @@ pub(in crate::link) enum DialError {
     /// The peer refuses this process as a duplicate of the real node.
     #[error("it refuses the link: {detail}")]
     Duplicate { detail: String, is_real_node_running: bool },
-    /// This process is a duplicate, and avoids a peer that is too old to detect that.
+    /// This process is a duplicate of another node, and the peer is too old to detect that. So no
+    /// link is opened.
     #[error("another process runs as this node, and this peer is too old to tell the two apart")]
     DuplicateWithOldPeer,
     #[error("its answer does not identify it: {0}")]
@@ -86,8 +87,8 @@ impl From<hyper::Error> for DialError {
 }
 
 /// Opens a link to `address`, and verifies that `node` responds there. Returns the connection and
-/// the peer's identity. If the peer accepts the connection as a trunk, also returns the agreed
-/// checks.
+/// the peer's identity. If the peer agrees to share the connection among several links, also
+/// returns the keep-alive and checksum settings that it has chosen.
 pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
@@ -138,8 +139,10 @@ pub(super) fn link_headers(
     Ok(headers)
 }
 
-/// Queries the identity of the process of `node` at `address`. The query is a link request in
-/// HTTP/1.0, which has no upgrades. So an older release responds too, and keeps its existing link.
+/// Asks the process at `address` for its identity, without opening a link.
+///
+/// The query is a link request in HTTP/1.0, which has no upgrades. So an older release responds
+/// too, and keeps its existing link.
 pub(super) async fn query_identity(
     node: NodeId,
     address: &Address,
@@ -179,7 +182,7 @@ async fn connect_and_exchange<T, F: Future<Output = Result<T, DialError>>>(
 }
 
 /// Connects to one of the `resolved` socket addresses. With TLS, the certificate must be valid for
-/// the node's name, or for its host if the node is not listed.
+/// the node's name, or for its host if the configuration does not list the node.
 async fn connect(
     node: NodeId,
     address: &Address,

@@ -1,5 +1,5 @@
-//! Detects that the other end of a trunk has gone silent. TCP keep-alives are not enough, because a
-//! proxy in between replies to them itself.
+//! Detects that the other end of a trunk (a connection that several links share) has gone silent.
+//! TCP keep-alives are not enough, because a proxy in between replies to them itself.
 
 use std::future::pending;
 use std::io;
@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::Checks;
 
-/// An end that has written nothing for this long sends an ALIVE record.
+/// If one end of the connection has written nothing for this long, it sends a keep-alive record.
 const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(2);
 
-/// The trunk is closed after this many periods without incoming data. Periods are counted instead
-/// of time, so a pause of this process counts as only one period.
+/// The connection is closed after this many keep-alive periods without incoming data. Periods are
+/// counted instead of time, so a pause of this process counts as only one period.
 const SILENT_PERIODS_MAX: u32 = 5;
 
-/// Whether one end of a trunk has read and written anything in the current period.
+/// Records whether this end of the connection has read or written anything in the current
+/// keep-alive period.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     has_read_in_period: AtomicBool,
@@ -31,8 +32,9 @@ impl Liveness {
         self.has_written_in_period.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `send_alive` after each period without a write. Returns an error once the other end
-    /// has been silent for too long. Never returns if the peer does not support this check.
+    /// Calls `send_alive` after each keep-alive period without a write. Returns an error once the
+    /// other end has been silent for too long. Never returns if the peer does not support
+    /// keep-alives.
     pub(super) async fn until_silent(&self, checks: Checks, send_alive: impl Fn()) -> io::Error {
         if checks == Checks::Nothing {
             return pending().await;

@@ -50,30 +50,33 @@ const LINK_WINDOW_BYTES: usize = 4 << 20;
 /// A partly received frame is considered stuck if none of its bytes has arrived for this long.
 const STALLED_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shared state of all links to one address. The link that dials holds the lock, so that the
-/// other links wait for its trunk instead of each performing a handshake.
+/// The dialling state that all links to one address share. The link that dials holds the lock. The
+/// other links wait, and then reuse its connection instead of each performing a handshake.
 type SharedDialState = Arc<tokio::sync::Mutex<DialState>>;
 
 /// The result of the last dial of an address.
 #[derive(Debug, Default)]
 pub(super) struct DialState {
+    /// The shared connection that the dial has opened, while any link still uses it.
     pub(super) trunk: Weak<Trunk>,
-    /// Whether an older release without trunks runs at the address, so that links need not wait for
-    /// each other's dials.
+    /// Whether the peer runs an older release, which cannot share a connection among links. Links
+    /// to it need not wait for each other's dials.
     pub(super) is_older_release: bool,
 }
 
-/// For the long frame that a trunk is receiving, if any: when it began to arrive, and when its
-/// latest bytes arrived.
+/// The progress of the frame that a connection is receiving in pieces, if any: when the frame began
+/// to arrive, and when its latest bytes arrived.
 type LongFrameProgress = Mutex<Option<(Instant, Instant)>>;
 
-/// The registry of all trunks of a process, which its nodes share.
+/// The registry of a process's trunks: the connections that several links share. All nodes of the
+/// process use the same registry.
 #[derive(Debug)]
 pub struct Trunks {
     dial_states: Mutex<BTreeMap<Address, SharedDialState>>,
-    /// An entry for each node of this process, which is set once that node accepts links.
+    /// For each node of this process, the handler for its new inbound links. An entry is empty
+    /// until that node has started.
     link_acceptors: BTreeMap<NodeId, OnceLock<Weak<dyn TrunkLinkAcceptor>>>,
-    /// The progress of the long frame on each inbound trunk.
+    /// For each inbound connection, the progress of the frame that it is receiving in pieces.
     inbound_frame_progress: Mutex<Vec<Weak<LongFrameProgress>>>,
 }
 
@@ -109,7 +112,8 @@ impl Trunks {
         routes.entry(address).or_default().clone()
     }
 
-    /// Registers `listener` to accept the links for `node` that open inside a trunk.
+    /// Registers `listener` as the handler for new links to `node` that open inside an existing
+    /// shared connection.
     pub(super) fn register_acceptor(&self, node: NodeId, listener: Weak<dyn TrunkLinkAcceptor>) {
         if let Some(entry) = self.link_acceptors.get(&node) {
             entry.get_or_init(|| listener);
@@ -117,8 +121,8 @@ impl Trunks {
     }
 }
 
-/// Returns the bytes that a frame occupies in its link's window: roughly the memory that it needs
-/// while it is queued.
+/// Returns how many bytes of its link's flow-control window a frame uses. This is roughly the
+/// memory that the frame needs while it is queued.
 const fn window_cost(frame: &Parts) -> usize {
     frame.bytes() + 64
 }

@@ -1,4 +1,5 @@
-//! Queues the outgoing frames of a trunk, and schedules them fairly among its links.
+//! Queues the outgoing frames of a trunk (a connection that several links share), and schedules
+//! them fairly among the links.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,26 +17,31 @@ use crate::link::connection::peer_queue_has_capacity;
 /// sent in pieces.
 const LINK_BYTES_PER_WRITE_MAX: usize = 64 << 10;
 
-/// The target time for sending one piece. No record can overtake a piece that has begun, so pieces
-/// shrink while the socket takes longer than this.
+/// The target time for sending one piece of a long frame. No other record can overtake a piece that
+/// has begun, so the pieces shrink while the socket takes longer than this.
 const PIECE_SEND_TIME_TARGET: Duration = Duration::from_millis(20);
 
-/// How many times the piece size may be halved. The smallest piece has 4 KiB.
+/// How many times the size of a long frame's pieces may be halved on a slow connection. The
+/// smallest piece has 4 KiB.
 const PIECE_SIZE_HALVINGS_MAX: u32 = 5;
 
-/// The outgoing side of a trunk, without any I/O. [`Outbox::push`] queues a frame, and
-/// [`Outbox::encode_next_write`] encodes the records of the next write.
+/// The send queues of all links that share one connection, without any I/O. [`Outbox::push`] queues
+/// a frame, and [`Outbox::encode_next_write`] encodes the records of the next write.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
+    /// Whether the records get checksums.
     checks: Checks,
+    /// The queue of each link, by link id.
     queues: BTreeMap<u32, LinkQueue>,
     /// The links that have queued frames, in round-robin order.
     links_with_queued_frames: VecDeque<u32>,
     /// Encoded control records and heartbeats, which are sent before all queued frames.
     urgent_records: BytesMut,
     long_frame: Option<LongFrame>,
+    /// The payloads that were sent recently, which later frames refer to instead of repeating them.
     payload_cache: PayloadCache,
-    /// How many times the size of the pieces of a long frame has been halved.
+    /// How many times the piece size for long frames has been halved, because the connection is
+    /// slow.
     piece_size_halvings: u32,
 }
 
@@ -45,12 +51,13 @@ struct LinkQueue {
     frames: VecDeque<Parts>,
     /// Charges the `frames` to the node's memory budget.
     permit: OwnedPermit,
-    /// The bytes of the link's flow-control window that are in use: the `window_cost` of the frames
-    /// that were sent, fully or in part, and that the receiver has not credited yet.
+    /// The bytes of the link's flow-control window that are in use. Each frame adds its
+    /// `window_cost` when sending begins, and the bytes are freed when the receiver reports that it
+    /// has consumed the frame.
     window_bytes_used: usize,
 }
 
-/// The long frame that is being sent in pieces. A trunk has at most one at a time.
+/// A long frame that is being sent in pieces. A connection has at most one at a time.
 #[derive(Debug)]
 struct LongFrame {
     link: u32,
@@ -67,8 +74,8 @@ impl Outbox {
         self.checks.put_record(&mut self.urgent_records, kind::ALIVE, 0, &[]);
     }
 
-    /// Adds a link, and queues an OPEN record with its `headers`. The first link has no headers
-    /// here, because the HTTP upgrade has opened it.
+    /// Adds a link, and queues an OPEN record with its handshake `headers`. `headers` is `None` for
+    /// the first link of a connection, because the HTTP upgrade has already opened that link.
     pub(super) fn open(&mut self, link: u32, headers: Option<&[u8]>, budget: &Arc<MemoryBudget>) {
         let queue = LinkQueue {
             frames: VecDeque::new(),
@@ -114,15 +121,16 @@ impl Outbox {
         true
     }
 
-    /// Frees `bytes` of the link's window, after the receiver has returned credit for them.
+    /// Frees `bytes` of the link's flow-control window, after the receiver has reported that it
+    /// consumed them.
     pub(super) fn add_window_credit(&mut self, link: u32, bytes: usize) {
         if let Some(queue) = self.queues.get_mut(&link) {
             queue.window_bytes_used = queue.window_bytes_used.saturating_sub(bytes);
         }
     }
 
-    /// Adapts the piece size to `wait`, the time until the socket was writable again. Returns the
-    /// new size in bytes if it has changed.
+    /// Adapts the size of a long frame's pieces to `wait`, the time until the socket was writable
+    /// again. Returns the new size in bytes if it has changed.
     pub(super) fn adapt_piece_size_to_wait(&mut self, wait: Duration) -> Option<usize> {
         let before = self.piece_size_halvings;
         if wait > PIECE_SEND_TIME_TARGET {
@@ -133,6 +141,7 @@ impl Outbox {
         (self.piece_size_halvings != before).then(|| self.piece_bytes())
     }
 
+    /// Returns the current size of the pieces in which a long frame is sent.
     const fn piece_bytes(&self) -> usize {
         RECORD_BODY_BYTES_MAX >> self.piece_size_halvings
     }
@@ -142,7 +151,8 @@ impl Outbox {
         !self.is_sending_long_frame(link) && !self.links_with_queued_frames.contains(&link)
     }
 
-    /// Returns whether `link` is blocked by its full window, rather than by the network.
+    /// Returns whether `link` cannot send because its flow-control window is full, rather than
+    /// because the network is slow.
     pub(super) fn is_window_full(&self, link: u32) -> bool {
         !self.is_sending_long_frame(link)
             && self
@@ -215,7 +225,8 @@ impl Outbox {
                 self.long_frame =
                     Some(LongFrame { link, frame: frame.clone(), unsent_bytes: rest });
             } else {
-                // Another link's long frame is in progress, and a trunk has only one at a time.
+                // Another link's long frame is in progress, and a connection sends only one at a
+                // time.
                 return true;
             }
             queue.window_bytes_used += window_cost(frame);

@@ -1,5 +1,7 @@
-//! The listener's end of a trunk. Its task never waits for a role: it queues each frame for its
-//! link, and the links' windows bound those queues.
+//! The listener's end of a trunk, which is a connection that several links share.
+//!
+//! The connection's task never waits for a Paxos role to consume a frame. It queues each frame for
+//! its link, and the links' flow-control windows bound those queues.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -38,10 +40,10 @@ const READ_BYTES_BETWEEN_PIECES: usize = 4 << 10;
 /// not keep whole read buffers in memory.
 const UNCOPIED_FRAMES_MAX: usize = 16;
 
-/// The maximum number of links in one trunk: one for each pair of nodes.
+/// The maximum number of links that share one connection: one for each pair of nodes.
 const LINKS_PER_TRUNK_MAX: usize = 50 * 50;
 
-/// A node that accepts links inside a trunk.
+/// The handler with which a node accepts new links inside an existing shared connection.
 pub(in crate::link) trait TrunkLinkAcceptor: Send + Sync {
     /// Checks the handshake `headers` of a new link, and starts reading its frames from
     /// `link_receiver`. Returns `false` if the link is refused.
@@ -62,8 +64,8 @@ pub(in crate::link) struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
-    /// Builds a request with these `headers` and this connection's extensions, for the guard to
-    /// authorize.
+    /// Builds a synthetic request from these `headers` and this connection's TLS details and port,
+    /// so that the usual access check can authorize the link.
     pub(in crate::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
         let mut request = Request::new(());
         request.headers_mut().clone_from(headers);
@@ -77,13 +79,13 @@ impl ConnectionInfo {
     }
 }
 
-/// The receiving end of one link in a trunk. Dropping it closes the link.
+/// The receiving end of one link inside a shared connection. Dropping it closes the link.
 pub(in crate::link) struct LinkReceiver {
     link: u32,
     received_frames: Arc<NotifyingMutex<ReceivedFrames>>,
     replies: Arc<RecordsToDialler>,
-    /// The flow-control credit, in bytes, for frames that were consumed but not yet reported to the
-    /// sender.
+    /// The bytes that were consumed but not yet reported to the sender. Reporting them frees space
+    /// in the sender's flow-control window.
     unreported_credit_bytes: usize,
 }
 
@@ -94,28 +96,32 @@ struct NotifyingMutex<T> {
     changed: Notify,
 }
 
-/// The outgoing direction of the listener's end: encoded records that wait to be sent to the
-/// dialler.
+/// The encoded control records that the listening end has yet to send to the dialling end.
 #[derive(Default)]
 struct RecordsToDialler {
+    /// Whether the records get checksums.
     checks: Checks,
     records: NotifyingMutex<BytesMut>,
     liveness: Liveness,
 }
 
-/// The frames that have arrived for one link, and that its role has not taken yet.
+/// The frames that have arrived for one link, and that the receiving node has not taken yet.
 #[derive(Default)]
 struct ReceivedFrames {
     frames: Vec<Parts>,
+    /// The bytes of the link's flow-control window that `frames` use.
     window_cost: usize,
     has_ended: bool,
 }
 
+/// Reads the records of a shared connection, and distributes the frames among its links.
 struct TrunkReceiver {
+    /// The process's registry, in which the called node of a new link is looked up.
     trunks: Arc<Trunks>,
     caller: ConnectionInfo,
     assembler: FrameAssembler,
     links: BTreeMap<u32, Arc<NotifyingMutex<ReceivedFrames>>>,
+    /// The control records to send back to the dialling end.
     replies: Arc<RecordsToDialler>,
     long_frame_progress: Arc<LongFrameProgress>,
     /// The maximum total `window_cost`, in bytes, of the frames queued for a link. It allows for a
@@ -124,8 +130,8 @@ struct TrunkReceiver {
     queued_bytes_per_link_max: usize,
 }
 
-/// Spawns the task that reads an upgraded connection as a trunk, and returns the trunk's first
-/// link. `already_read` has the bytes that arrived together with the upgrade.
+/// Spawns the task that reads an upgraded connection which several links share, and returns the
+/// first of those links. `already_read` has the bytes that arrived together with the upgrade.
 pub(in crate::link) fn spawn_trunk_receiver(
     stream: Stream,
     already_read: Bytes,
@@ -150,8 +156,8 @@ pub(in crate::link) fn spawn_trunk_receiver(
     };
     let first = receiver.add_link(0);
     let replies = receiver.replies.clone();
-    // The task is not tracked by any node, because the trunk serves all of them. It exits when the
-    // dialler closes the connection, after its last link is dropped.
+    // The task is not tracked by any node, because the connection serves all nodes of this process.
+    // It exits when the dialler closes the connection, after dropping its last link.
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
         let write_and_monitor = PollOnWake::new(async {
@@ -252,7 +258,8 @@ impl TrunkReceiver {
     fn on_open_record(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
         let texts: HashMap<String, String> = serde_json::from_slice(json)?;
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
-        // Replies pile up if the peer keeps opening links without reading.
+        // A peer that keeps opening links without reading the replies would make this buffer grow
+        // without limit.
         let is_flooding = self.replies.records.content.lock().len() > LINK_WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_PER_TRUNK_MAX || self.links.contains_key(&link)
         {
@@ -314,9 +321,10 @@ impl TrunkReceiver {
 }
 
 impl LinkReceiver {
-    /// Waits for frames, and returns all that have arrived, or `None` once the link is closed. Call
-    /// this only after the role has taken the previous frames, because the call returns their
-    /// credit to the sender.
+    /// Waits for frames, and returns all that have arrived, or `None` once the link is closed.
+    ///
+    /// Call this only after the previous frames have been delivered, because the call counts them
+    /// as consumed, which lets the sender send more.
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.unreported_credit_bytes >= LINK_WINDOW_BYTES / 4 {
             let credit = encode_u32(std::mem::take(&mut self.unreported_credit_bytes));
@@ -340,8 +348,8 @@ impl LinkReceiver {
 impl Drop for LinkReceiver {
     fn drop(&mut self) {
         let ended = ReceivedFrames { has_ended: true, ..ReceivedFrames::default() };
-        // Send CLOSE only if the dialler has not closed the link itself. A dialler that has exited
-        // would respond with a TCP reset, which discards its last frames.
+        // Send CLOSE only if the dialler has not closed the link itself. If the dialler's process
+        // has exited, a write would provoke a TCP reset, which discards the dialler's last frames.
         if !std::mem::replace(&mut *self.received_frames.content.lock(), ended).has_ended {
             self.replies.send(kind::CLOSE, self.link, &[]);
         }

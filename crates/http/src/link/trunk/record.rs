@@ -1,4 +1,5 @@
-//! The records of a trunk, and the reassembly of frames from them.
+//! The records that are sent over a trunk (a connection that several links share), and the
+//! reassembly of frames from them.
 //!
 //! A record consists of its kind (8 bits), its link and the length of its body (32 bits each,
 //! little endian), and the body. With [`Checks::All`], two checksums precede the body. A parity
@@ -15,11 +16,14 @@ use paxosd_core::paxos::codec::frame::Parts;
 
 use super::checks::{Checks, count_damaged_record};
 
+/// The size of a record's kind, link id and body length together.
 const RECORD_HEAD_BYTES: usize = 9;
+/// The size of the optional checksums in a record's head: a parity byte and a CRC-32C.
 const CHECKSUM_BYTES: usize = 5;
 pub(super) const RECORD_BODY_BYTES_MAX: usize = 128 << 10;
 
-/// The shortest payload that both ends cache for REPEAT records.
+/// The shortest frame payload that both ends cache. A cached payload is not sent again: a REPEAT
+/// record refers to it instead.
 const CACHED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
 /// The maximum total size of the cached payloads. The newest payload is kept even if it is longer.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -37,11 +41,13 @@ pub(super) mod kind {
     pub(crate) const NOT_STARTED: u8 = 3;
     /// Either end refuses or closes the link.
     pub(crate) const CLOSE: u8 = 4;
-    /// Returns flow-control credit. The body is the number of bytes that the receiver has consumed.
+    /// Frees space in the sender's flow-control window. The body is the number of bytes that the
+    /// receiver has consumed.
     pub(crate) const CREDIT: u8 = 5;
     /// The body is a complete frame.
     pub(crate) const FRAME: u8 = 6;
-    /// Begins a long frame. The body is the frame's length. A trunk has one long frame at a time.
+    /// Begins a long frame, which follows in pieces. The body is the frame's length. A connection
+    /// carries one long frame at a time.
     pub(crate) const BEGIN_LONG_FRAME: u8 = 7;
     /// The body is the next piece of the long frame.
     pub(crate) const PIECE: u8 = 8;
@@ -52,9 +58,11 @@ pub(super) mod kind {
     pub(crate) const ALIVE: u8 = 10;
 }
 
+/// One unit on a shared connection: a control message, a frame, or a piece of a long frame.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) kind: u8,
+    /// The id of the link that the record belongs to.
     pub(super) link: u32,
     pub(super) body: Bytes,
 }
@@ -63,7 +71,9 @@ pub(super) struct Record {
 #[derive(Debug, Clone, Copy)]
 struct RecordHead {
     kind: u8,
+    /// The id of the link that the record belongs to.
     link: u32,
+    /// The length of the body, in bytes.
     length: usize,
     checksum: Option<u32>,
 }
@@ -133,8 +143,8 @@ fn length_parity_byte(length: usize) -> u8 {
     encode_u32(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
 }
 
-/// Returns the CRC-32C of a record. The kind and the link form the initial value, which saves a
-/// pass over them.
+/// Returns the CRC-32C of a record. The kind and the link id serve as the CRC's initial value, so
+/// they need not be hashed separately.
 fn checksum(kind: u8, link: u32, parts: &[&[u8]]) -> u32 {
     let seed = link.rotate_left(8) ^ u32::from(kind);
     parts.iter().filter(|part| !part.is_empty()).fold(seed, |sum, part| crc32c_append(sum, part))
@@ -157,6 +167,7 @@ pub(super) fn invalid_data_error(why: &str) -> io::Error {
 #[derive(Debug, Default)]
 pub(super) struct PayloadCache {
     payloads: VecDeque<Bytes>,
+    /// The total size of `payloads`.
     bytes: usize,
 }
 

@@ -1,5 +1,5 @@
-//! The dialler's end of a trunk. Any thread may write to the socket without blocking, and the
-//! trunk's task writes whatever remains.
+//! The dialler's end of a trunk, which is a connection that several links share. Any thread may
+//! write to the socket without blocking, and the trunk's task writes whatever remains.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,8 @@ use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
 
-/// After this many writes in a row, a thread leaves the rest to the trunk's task.
+/// The maximum number of writes that one thread makes in a row. The connection's own task then
+/// writes the rest.
 const CONSECUTIVE_WRITES_MAX: usize = 8;
 
 /// How often a stopping node checks whether its frames have been written.
@@ -41,11 +42,11 @@ const CLOSED_BY_PEER_REASON: &str = "the peer closed it";
 pub(in crate::link) struct Trunk {
     socket: LinkSocket,
     state: Mutex<TrunkState>,
-    /// Wakes the trunk's task when there is something to write.
+    /// Wakes the connection's task when there is something to write.
     wake_writer_task: Notify,
     liveness: Liveness,
-    /// The node that responded to the upgrade. The other nodes of its process have the same
-    /// incarnation and format version.
+    /// The identity of the node that responded to the upgrade. It also stands for the other nodes
+    /// of that process, which have the same incarnation and format version.
     pub(in crate::link) peer: Identity,
     pub(in crate::link) secured: Option<Secured>,
 }
@@ -61,11 +62,12 @@ struct TrunkState {
 
 struct LinkState {
     status: watch::Sender<Status>,
-    /// When a sender first found the link's window full, since the last credit.
+    /// Since when the link's flow-control window has been found full. Cleared whenever the receiver
+    /// frees some of the window.
     window_full_since: Option<Instant>,
 }
 
-/// The state of one link in a trunk.
+/// The state of one link inside a shared connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::link) enum Status {
     /// The OPEN record is queued or sent, and the listener has not replied yet.
@@ -77,7 +79,7 @@ pub(in crate::link) enum Status {
     Ended(String),
 }
 
-/// The sending end of one link in a trunk. Dropping it closes the link.
+/// The sending end of one link inside a shared connection. Dropping it closes the link.
 pub(in crate::link) struct LinkSender {
     pub(in crate::link) trunk: Arc<Trunk>,
     link: u32,
@@ -85,7 +87,8 @@ pub(in crate::link) struct LinkSender {
 }
 
 impl Trunk {
-    /// Starts a trunk on an upgraded connection, and returns its first link.
+    /// Turns an upgraded connection into a trunk, which further links can share, and returns its
+    /// first link.
     pub(in crate::link) fn start(
         stream: Stream,
         peer: Identity,
@@ -108,14 +111,14 @@ impl Trunk {
         let trunk =
             Arc::new(Self { socket, state, wake_writer_task: wake, liveness, peer, secured });
         let link_sender = trunk.add_link(&mut trunk.state.lock(), None, budget);
-        // The task is not tracked by any node, because the trunk serves all of them. It exits when
-        // the last link is dropped.
+        // The task is not tracked by any node, because the connection serves all nodes of this
+        // process. It exits when the last link is dropped.
         tokio::spawn(trunk.run(checks));
         Ok(link_sender)
     }
 
-    /// Requests another link in this trunk, with these handshake `headers`. Returns `None` if the
-    /// trunk has closed.
+    /// Requests another link inside this connection, with these handshake `headers`. Returns `None`
+    /// if the connection has closed.
     pub(in crate::link) fn request_link(
         self: &Arc<Self>,
         headers: &HeaderMap,
@@ -133,7 +136,7 @@ impl Trunk {
         !self.state.lock().links.is_empty()
     }
 
-    /// Closes all links of the trunk with the reason `why`, and shuts down the socket.
+    /// Closes all links of this connection with the reason `why`, and shuts down the socket.
     pub(in crate::link) fn close_all(&self, why: &str) {
         let mut state = self.state.lock();
         while let Some(&link) = state.links.keys().next() {
@@ -143,14 +146,14 @@ impl Trunk {
         self.wake_writer_task.notify_one();
     }
 
-    /// Wakes the trunk's task to write the queued frames, together with any that are queued before
-    /// it runs.
+    /// Wakes the connection's task to write the queued frames, together with any that are queued
+    /// before it runs.
     pub(in crate::link) fn write_soon(&self) {
         self.wake_writer_task.notify_one();
     }
 
     /// Writes the queued frames on the calling thread, as far as possible without blocking. The
-    /// trunk's task writes the rest.
+    /// connection's task writes the rest.
     pub(in crate::link) fn write_now(&self) {
         // On an error, wake the task too. It will get the same error and handle it.
         if self.try_write().unwrap_or(true) {
@@ -214,8 +217,8 @@ impl Trunk {
         self.socket.try_flush()
     }
 
-    /// Adapts the piece size, and the kernel's limit on unsent bytes, to how long the socket was
-    /// blocked.
+    /// Adapts the size of a long frame's pieces, and the kernel's limit on unsent bytes, to `wait`:
+    /// how long the socket was blocked.
     fn adapt_piece_size_to_wait(&self, wait: Duration) -> io::Result<()> {
         let piece_bytes = self.state.lock().outbox.adapt_piece_size_to_wait(wait);
         piece_bytes.map_or(Ok(()), |bytes| limit_kernel_unsent_bytes(self.socket.tcp(), bytes))
@@ -302,8 +305,8 @@ impl TrunkState {
 impl LinkSender {
     /// Queues a frame. The caller must then call [`Trunk::write_soon`] or [`Trunk::write_now`].
     ///
-    /// If the link's window has been full for longer than [`UNRESPONSIVE_TIMEOUT`], the receiving
-    /// role is considered stuck, and the link is closed.
+    /// If the link's flow-control window has been full for longer than [`UNRESPONSIVE_TIMEOUT`],
+    /// the receiving node is considered stuck, and the link is closed.
     pub(in crate::link) fn push(
         &self,
         to: NodeId,
@@ -328,7 +331,8 @@ impl LinkSender {
 
     /// Waits until the link's status differs from `old`, and returns the new status.
     pub(in crate::link) async fn wait_for_change(&self, old: Status) -> Status {
-        // An error is harmless, because the final status is set before the sender is dropped.
+        // An error means that the watch channel's sender was dropped. That is harmless, because the
+        // final status is always set first.
         drop(self.status.clone().wait_for(|status| *status != old).await);
         self.status.borrow().clone()
     }
