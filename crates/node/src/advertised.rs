@@ -28,8 +28,9 @@ const URL_CACHE_FILE: &str = "client-urls.json";
 /// The last known client URLs of each machine, by machine name.
 pub type LastUrls = BTreeMap<String, Vec<String>>;
 
-/// Starts a task that keeps the URLs of all machines across restarts, and returns a receiver for
-/// them. The URLs are kept because `etcdctl --cluster` skips a member that has none.
+/// Starts a task that tracks the client URLs of all machines and saves them across restarts.
+/// Returns a receiver for the URLs. They are saved because `etcdctl --cluster` skips a member that
+/// has no URL.
 pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<LastUrls> {
     let (last, receiver) = watch::channel(LastUrls::new());
     if shared.config().callers.separate {
@@ -72,8 +73,8 @@ async fn track_urls(
     }
 }
 
-/// Returns the gossip entries with which the node `me` advertises its URLs. Unused keys get an
-/// empty value.
+/// Returns the gossip entries with which the node `me` advertises its client URLs. If there are
+/// fewer URLs than gossip keys, the remaining keys get an empty value.
 pub(super) fn gossip_entries(config: &Config, me: &NodeConfig) -> Vec<(&'static str, String)> {
     if !config.callers.separate || me.role != Role::Client {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! Spreads the newest archiver report among the learners, through gossip.
+//! Spreads the newest progress report of the backup archiver among the learners, through gossip.
 //!
-//! An archiver reports to one learner. Spreading the report lets the cluster notice a dead archiver
-//! even if the learner that received its last report is gone.
+//! The archiver reports to only one learner. Spreading the report lets the cluster notice a dead
+//! archiver even if that learner is gone.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use super::Shared;
 use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 
-/// The gossip key of the report. The value includes the cluster's identity, because a restored
-/// cluster has no archive yet and must ignore the reports of its predecessor.
+/// The gossip key for the archiver's progress report. The value includes the cluster's identity,
+/// because a restored cluster has no archive yet and must ignore the reports of its predecessor.
 const REPORT_GOSSIP_KEY: &str = "archive";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
@@ -24,8 +24,8 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     }
 }
 
-/// Once a second, merges the reports that other learners have gossiped. Publishes and saves the
-/// merged summary when it changes. Returns only when the node stops.
+/// Once a second, merges the archiver reports that other learners have gossiped. Publishes and
+/// saves the merged summary when it changes. Returns only when the node stops.
 async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()> {
     let reports = shared.metrics.archive();
     let mut published = [0; 3];

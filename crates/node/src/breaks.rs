@@ -31,7 +31,7 @@ impl Break {
 
 #[doc(hidden)]
 impl Shared {
-    /// Returns whether this node has been cut off from the leader for at least `length`.
+    /// Returns whether this node has been unable to reach a leader for at least `length`.
     #[must_use]
     pub fn is_in_break(&self, length: Break) -> bool {
         *self.cut_off.borrow() >= length
@@ -43,8 +43,8 @@ impl Shared {
         drop(self.cut_off.subscribe().wait_for(|current| *current >= length).await);
     }
 
-    /// Waits until a short break either ends or becomes long. Returns `true` if the node was cut
-    /// off and now reaches a leader again.
+    /// If this node has just lost contact with the leader, waits until contact returns or the
+    /// outage becomes long. Returns `true` if the node was cut off and now reaches a leader again.
     pub async fn wait_out_break(&self) -> bool {
         let mut breaks = self.cut_off.subscribe();
         self.is_cut_off()

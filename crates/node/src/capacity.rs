@@ -15,7 +15,7 @@ use super::clock::sleep_until_next_second;
 use super::disk::DeletionCheck;
 use super::{Roles, Shared};
 
-/// The event kind under which shortages are logged.
+/// The event kind under which a shortage of disk space, memory or store capacity is logged.
 const SHORTAGE_EVENT_KIND: &str = "shortage";
 
 /// How often the memory limit is read.
@@ -89,8 +89,8 @@ async fn measure_periodically(shared: &Shared, roles: &Roles) {
         let store_shortage = capacity.keys.and_then(|keys| keys.shortage());
         let all: Vec<_> =
             capacity.machine_shortages(&shared.me.name).chain(store_shortage).collect();
-        // Log a shortage only if two measurements in a row find it, because a new cluster has the
-        // default store limit for a moment.
+        // Log a shortage only if two measurements in a row find it. A new cluster briefly uses the
+        // default size limit for its store, which could cause a false warning.
         for Shortage { kind, text, advice, .. } in &all {
             if previous_kinds.contains(kind) && !logged.contains(kind) {
                 logged.push(*kind);

@@ -38,9 +38,8 @@ impl Clock {
         tokio::time::Instant::from_std(self.start + Duration::from_nanos(nanos))
     }
 
-    /// Returns the reading, in microseconds, of the clock that drives lease ticks
-    /// (`CLOCK_MONOTONIC_RAW`). NTP does not adjust its rate, and it stops while the machine is
-    /// suspended.
+    /// Returns the reading of `CLOCK_MONOTONIC_RAW`, in microseconds. This clock drives the expiry
+    /// of leases. NTP does not adjust its rate, and it stops while the machine is suspended.
     #[must_use]
     pub fn steady_us(self) -> u64 {
         read_clock_us(ClockId::MonotonicRaw)
@@ -68,7 +67,8 @@ impl Clock {
     }
 }
 
-/// Sleeps until the process's next whole second that is at least half a second away.
+/// Sleeps until the next tick of a process-wide one-second schedule, skipping a tick that is less
+/// than half a second away.
 ///
 /// All tasks that poll once a second use this function, so together they wake an idle process only
 /// once a second.

@@ -13,11 +13,11 @@ use tracing::warn;
 
 use super::Shared;
 
-/// The target of this module's log lines. Users know it under this name, in `RUST_LOG` and in JSON
-/// logs, so it does not follow the module's path.
+/// The target of this module's log lines. It differs from the module's path, because users rely on
+/// this name in `RUST_LOG` and in JSON logs.
 const LOG_TARGET: &str = "paxosd_node::twins";
 
-/// The gossip task's guard against duplicate processes.
+/// Rejects gossip from duplicates: second processes that use the id of an existing node.
 pub(super) struct DuplicateGuard {
     shared: Arc<Shared>,
     /// The nodes whose duplicates have been logged already.
@@ -25,8 +25,8 @@ pub(super) struct DuplicateGuard {
 }
 
 impl DuplicateGuard {
-    /// Creates the guard, and registers the nodes of this process with the links as the genuine
-    /// ones.
+    /// Creates the guard. Also registers this process as the real owner of its nodes' ids, so that
+    /// any other process with one of these ids counts as a duplicate.
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
         let config = shared.config();
         let others = shared.neighbours.others(shared.me.id);
@@ -50,14 +50,15 @@ impl DuplicateGuard {
             Some(incarnation) => {
                 twins.admit(Claimant { node, incarnation, address, from: None }).is_ok()
             }
-            // Older binaries send no incarnation. A message without records is harmless, because it
-            // changes nothing.
+            // Older binaries do not identify their process. A message without node records is
+            // always accepted, because it changes nothing.
             None => message.nodes.is_empty() || twins.admits_unknown(node, address.as_ref()),
         };
         if is_admitted { Ok(()) } else { Err(Refusal::Twin(node)) }
     }
 
-    /// Returns the address that this node really dials for `address`, for a log message.
+    /// Returns the address that this node really dials for `address`, for a log message. The two
+    /// differ if the node there shares a port with the other nodes of its machine.
     fn dialled_address(&self, address: String) -> String {
         let parsed = address.parse::<Address>();
         parsed.map_or(address, |node| self.shared.called_at(&node.host, node.port).to_string())

@@ -29,8 +29,8 @@ use super::{Roles, Shared, gateway, learner, names};
 pub enum Call {
     /// A peer has sent `POST /gossip`, and waits for the reply.
     Asked(GossipMessage, oneshot::Sender<Result<GossipReply, Refusal>>),
-    /// An exchange that this node began has ended, with the peer's reply or with `None` if it
-    /// failed.
+    /// A gossip exchange that this node began has ended. The second field is the peer's reply, or
+    /// `None` if the exchange failed.
     Ended(Address, Option<GossipReply>),
     /// An exchange has failed because the node at this address belongs to another cluster. The
     /// second field says how that cluster differs.
@@ -54,10 +54,10 @@ impl GossipHandle {
     }
 }
 
-/// How long an exchange may take.
+/// How long one gossip request and its reply may take.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The maximum number of remembered addresses of foreign nodes, which belong to other clusters. It
+/// The maximum number of addresses that are remembered as belonging to nodes of other clusters. It
 /// equals the maximum number of nodes in a cluster.
 const FOREIGN_NODES_MAX: usize = 99;
 
@@ -67,6 +67,7 @@ const FOREIGN_NODES_MAX: usize = 99;
 /// id appears to restart in every round, which would flood the log.
 const RESTARTS_LOGGED_MAX: u32 = 5;
 
+/// The period over which a node's restarts are counted, to limit how many are logged.
 const RESTART_COUNTING_WINDOW: Duration = Duration::from_secs(60);
 
 /// The gossip state before its task starts. It is created first, so that the links have addresses
@@ -75,7 +76,9 @@ pub struct Prepared {
     gossip: Gossip,
     inbox: mpsc::Receiver<Call>,
     inbox_sender: mpsc::Sender<Call>,
+    /// Publishes the id, role and address of each known peer.
     directory: watch::Sender<Directory>,
+    /// Publishes the nodes that may currently take part in the cluster.
     admitted: watch::Sender<Admitted>,
 }
 
@@ -135,7 +138,8 @@ fn settings_of(config: &Config) -> GossipConfig {
     gossip_config.suspect_after = ms(settings.suspect_ms);
     gossip_config.dead_after = ms(settings.dead_ms);
     gossip_config.forget_after = ms(settings.forget_ms);
-    // An exchange may first wait up to `EXCHANGE_TIMEOUT` for a connection.
+    // Allow twice the time, because a gossip request may first wait up to `EXCHANGE_TIMEOUT` for a
+    // free connection.
     gossip_config.exchange_timeout = 2 * EXCHANGE_TIMEOUT;
     gossip_config
 }
@@ -254,6 +258,7 @@ async fn role_gossip_entries(roles: &Roles) -> Vec<(&'static str, String)> {
 
 struct Task {
     shared: Arc<Shared>,
+    /// The gossip state machine and its channels.
     state: Prepared,
     pending_effects: Vec<Effect>,
     /// The peers' requests that wait for an `Effect::Reply`.
@@ -264,6 +269,7 @@ struct Task {
     /// The new epoch, if the cluster was formed again while this node was running. Kept so that the
     /// event is logged only once.
     reformed_cluster_epoch: Option<EpochDigest>,
+    /// Rejects gossip from second processes that use the id of an existing node.
     duplicates: DuplicateGuard,
     /// For each node, the start of the current counting window, and its restarts in that window.
     restart_counts: BTreeMap<NodeId, (Instant, u32)>,
@@ -356,7 +362,8 @@ impl Task {
         self.publish_peers();
     }
 
-    /// Gossips the epoch, and with it the members, if this node stores the epoch on disk.
+    /// Gossips the current epoch and its members. Only acceptors and learners do this, because only
+    /// they store the epoch on disk.
     fn publish_epoch(&mut self) {
         let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
         if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
@@ -400,8 +407,9 @@ impl Task {
     fn start_exchange(&self, to: Address, request: GossipMessage) {
         let twins = self.shared.links.twins();
         if twins.is_twin_itself() {
-            // This process duplicates another node's id, and a node with an older binary would
-            // believe its gossip. Send nothing; gossip treats that as an exchange that timed out.
+            // This process is a duplicate of another node, and a node with an older binary would
+            // mistake its gossip for that of the real node. So send nothing. Gossip treats that as
+            // an exchange that timed out.
             return;
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
@@ -428,7 +436,7 @@ impl Task {
 
     /// Returns the gossip handle of the node at `address`, if that node runs in this process.
     ///
-    /// Returns `None` for a neighbour with another epoch, so that it is called over HTTP, which
+    /// Returns `None` if that node has a different epoch. It is then called over HTTP, which
     /// detects and reports the mismatch.
     fn neighbour_at(&self, address: &Address) -> Option<&GossipHandle> {
         let (member, _) = self.state.gossip.members().find(|(node, _)| node.address == *address)?;
@@ -447,8 +455,8 @@ impl Task {
         });
     }
 
-    /// Logs, once, that the node at `at` belongs to another cluster. The links do not report such a
-    /// node if its cluster has the same name as this one.
+    /// Logs, once, that the node at `at` belongs to another cluster. Gossip must report this,
+    /// because the links cannot detect another cluster that has the same name.
     fn on_foreign_node(&mut self, at: &Address, other: OtherCluster) {
         if self.foreign_nodes.get(at) == Some(&other) {
             return;
@@ -467,10 +475,10 @@ impl Task {
     /// Detects that the cluster was formed again from scratch, with a new epoch.
     ///
     /// A client node continues with the new cluster, because it stores nothing that belongs to the
-    /// old one. The new leader contacts the client nodes in its own configuration file. For any
-    /// other client node, refused gossip is the only sign, because no node accepts gossip from
-    /// another epoch. A proposer still holds slots and ballots of the old cluster, so it asks the
-    /// operator for a restart.
+    /// old one. The new leader contacts only the client nodes that its configuration lists. Any
+    /// other client node notices the change only because the new nodes refuse its gossip, which
+    /// carries the old epoch. A proposer still holds slots and ballots of the old cluster, so it
+    /// asks the operator for a restart.
     ///
     /// A second cluster with the same name may occupy some of the addresses by mistake. So this
     /// function acts only if the old leader is gone, and all acceptors in this node's configuration
@@ -597,6 +605,7 @@ impl Task {
     }
 }
 
+/// Converts the leader's ballot into the form in which gossip spreads it.
 fn leader_hint(ballot: Ballot) -> LeaderHint {
     LeaderHint {
         proposal_number: ballot.proposal_number(),

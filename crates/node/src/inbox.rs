@@ -82,18 +82,20 @@ pub struct Inboxes {
     /// The memory budget for queued messages. While it is exhausted, the links stop reading, which
     /// slows down the senders.
     budget: &'static MemoryBudget,
-    /// The node, whose relay sees each message before the roles do. The reference is weak because
-    /// the node owns these inboxes.
+    /// The node's shared state. It holds the relay, which forwards messages around a broken link to
+    /// the leader, and sees each message before the roles do. The reference is weak because the
+    /// node owns these inboxes.
     node: Weak<Shared>,
-    /// The acceptor's thread.
+    /// The inbox of the acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
-    /// The acceptor's pre-vote responder.
+    /// The inbox of the acceptor's pre-vote responder, the task that replies to heartbeats and to
+    /// queries about the leader.
     pub responder: Option<mpsc::Sender<Input<ToPreVoteResponder, ()>>>,
-    /// The proposer.
+    /// The proposer's inbox.
     pub proposer: Option<mpsc::Sender<Input<ToProposer, super::proposer::Call>>>,
-    /// The learner.
+    /// The learner's inbox.
     pub learner: Option<mpsc::Sender<Input<ToLearner, super::learner::Call>>>,
-    /// The gateway of a client or proposer.
+    /// The inbox of the gateway, which submits the writes of a client node or proposer.
     pub gateway: Option<mpsc::Sender<Input<ToGateway, super::gateway::Call>>>,
 }
 
@@ -117,9 +119,9 @@ impl Inboxes {
         Self { node: Arc::downgrade(shared), ..Self::of(shared.me.role) }
     }
 
-    /// Passes `envelope` through the relay. Returns the message that a role must handle, which is
-    /// either `envelope` itself or the message that it carries. Returns `None` if the relay has
-    /// consumed it.
+    /// Shows `envelope` to the relay, which forwards messages around a broken link to the leader.
+    /// Returns the message that a role must handle: either `envelope` itself, or the forwarded
+    /// message inside it. Returns `None` if the relay has consumed the message.
     fn pass_through_relay(&self, envelope: Envelope) -> Option<Envelope> {
         if !RelayRouter::concerns(&envelope.message) {
             return Some(envelope);
@@ -156,7 +158,8 @@ impl Inboxes {
         dropped + sorted.gateway.offer(self.gateway.as_ref(), self.budget)
     }
 
-    /// Notifies the relay and every role that the link to `node` has come up or gone down.
+    /// Reports that the link to `node` has come up or gone down. Every role is notified, and so is
+    /// the relay, which routes messages around broken links.
     pub async fn link(&self, node: NodeId, is_up: bool) {
         fn input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
             if is_up { Input::LinkUp(node) } else { Input::LinkDown(node) }
@@ -188,15 +191,15 @@ pub async fn watch_links(
     mut events: mpsc::Receiver<LinkEvent>,
 ) {
     let _guard = shared.failed.on_panic("watcher of links");
-    // The links keep the other end open, so this loop ends only when the node stops.
+    // The links keep the sender of `events` alive, so this loop ends only when the node stops.
     while let Some(Some(event)) = shared.stop.run_until_cancelled(events.recv()).await {
         match event {
             LinkEvent::OutboundUp(node) => inboxes.link(node, true).await,
             LinkEvent::InboundUp { node, .. } => shared.links.on_inbound_link_up(node),
             LinkEvent::OutboundDown(node) | LinkEvent::InboundDown { node, .. } => {
-                // Replies from that node may have been lost, so always report the break. Then
-                // report the link as up again if sending still works: only the inbound direction
-                // may have broken, or a newer link may have replaced the broken one.
+                // Replies from that node may have been lost, so always report the link as down.
+                // Then report it as up again if sending still works: only the inbound direction may
+                // have broken, or a newer link may have replaced the broken one.
                 inboxes.link(node, false).await;
                 if shared.peers.is_up(node) {
                     inboxes.link(node, true).await;
@@ -286,6 +289,7 @@ struct MessagesByRole {
 /// The messages for one role, with their estimated memory in bytes.
 struct RoleMessages<T> {
     messages: Vec<Received<T>>,
+    /// The estimated memory of `messages`.
     bytes: usize,
 }
 

@@ -26,20 +26,24 @@ const FILES_KEPT_HINT: &str = "the files stay until this acceptor can read them,
 /// The result of replaying a journal: the acceptor, and what the recovery has found.
 type ReplayResult = Result<(Durable<Segments>, Recovery), JournalError>;
 
-/// An acceptor's original storage identity and its standby. The acceptor's thread owns this value,
-/// which keeps the data directory locked.
+/// An acceptor's original storage identity, and the standby (replacement) identity that it uses
+/// while its journal is damaged. The acceptor's thread owns this value, which keeps the data
+/// directory locked.
 pub(super) struct Identities {
     pub(super) directory: Directory,
+    /// The replacement identity that was created when the journal was found damaged, if there is
+    /// one.
     standby: Option<Standby>,
-    /// The schedule for retrying the original journal. `Some` while the acceptor runs as its
-    /// standby.
+    /// When to try again to read the original, damaged journal. `Some` while the acceptor runs
+    /// under its standby (replacement) identity.
     original_journal_retries: Option<Rereads>,
     /// Describes the damaged journal, for as long as it is kept on disk.
     pub(super) damage_description: Option<String>,
 }
 
 impl Identities {
-    /// Opens the journal in `directory`. If it is damaged, opens the empty one of the standby.
+    /// Opens the journal in `directory`. If that journal is damaged, switches to a standby
+    /// (replacement) identity, and opens its empty journal instead.
     pub(super) fn open(
         shared: &Shared,
         directory: Directory,
@@ -74,9 +78,9 @@ impl Identities {
 
     /// Prepares for a batch of requests, `turn`, and returns the acceptor that must handle them.
     ///
-    /// Deletes a damaged journal that is no longer needed, retries the original journal when that
-    /// is due, and switches between the original and the standby identity if a request requires it.
-    /// Removes from `turn` the requests that `Standby::admits` rejects.
+    /// Deletes a damaged journal that is no longer needed, and retries the original journal when
+    /// that is due. Switches between the original and the standby (replacement) identity if a
+    /// request requires it. Removes from `turn` the requests that `Standby::admits` rejects.
     pub(super) fn prepare_for_requests(
         &mut self,
         shared: &Shared,
@@ -106,8 +110,8 @@ impl Identities {
         match standby.switch((me, self.directory.storage_id()), durable.acceptor(), requests) {
             None => {}
             Some(Switch::Stay(own_epoch)) => {
-                // Close the standby's journal, if that is the open one, before its folder is
-                // renamed.
+                // If the open journal is that of the standby (replacement) identity, close it,
+                // because its folder is about to be renamed.
                 let own = self.original_journal_retries.is_none().then_some(durable);
                 disk::retry_while_disk_full(|| {
                     self.directory.record_own_epoch(standby, own_epoch)
@@ -150,8 +154,8 @@ impl Identities {
         Ok(Some(own))
     }
 
-    /// Opens the journal of the active identity: the standby's while `original_journal_retries` is
-    /// set, and otherwise the original one.
+    /// Opens the journal that is currently in use. That is the journal of the standby (replacement)
+    /// identity while `original_journal_retries` is set, and otherwise the original journal.
     fn replay_active_journal(&mut self, shared: &Shared) -> anyhow::Result<ReplayResult> {
         let standby = self
             .original_journal_retries

@@ -21,8 +21,8 @@ impl IdleResponder {
         Self { shared: Arc::downgrade(shared), status }
     }
 
-    /// Replies to `turn` if it is a single request for the highest vote. Returns whether it
-    /// replied.
+    /// Replies to the requests in `turn` if they consist of a single request for the highest vote.
+    /// Returns whether it replied.
     pub(super) fn try_reply(&self, turn: &Turn) -> bool {
         let [(Caller::Peer, request)] = &turn[..] else { return false };
         let Some(reply) = self.status.borrow().idle_reply_state.answer(request) else {

@@ -18,7 +18,7 @@ pub enum Caller {
     Http(oneshot::Sender<Reply>),
 }
 
-/// Requests that arrived together.
+/// A group of requests that the acceptor's thread handles together, with one sync of the journal.
 pub type Turn = Vec<(Caller, Request)>;
 
 /// The maximum number of request groups that may wait for the acceptor's thread.
@@ -28,13 +28,17 @@ const QUEUED_REQUEST_GROUPS_MAX: usize = 1024;
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
     pub(super) request_queue: mpsc::Sender<(Turn, OwnedPermit)>,
-    /// Limits the memory of queued requests. A request holds its permit until the published status
-    /// includes its effect, so an unused budget means that the acceptor is idle.
+    /// Limits the memory of queued requests. A request holds its permit until the acceptor has
+    /// handled it and published the new status. So an unused budget means that the acceptor is
+    /// idle.
     pub(super) budget: Arc<MemoryBudget>,
+    /// Replies to requests for the highest vote while the acceptor is idle, without waking its
+    /// thread.
     pub(super) idle_responder: Option<IdleResponder>,
 }
 
-/// The queue is full, or the disk has failed. The offered requests are dropped.
+/// The error for requests that were dropped because the acceptor's queue is full, or its disk has
+/// failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Overloaded;
 
@@ -58,10 +62,11 @@ impl AcceptorInbox {
         self.request_queue.try_send((turn, permit)).map_err(|_| Overloaded)
     }
 
-    /// Returns whether the published status includes the effects of all requests so far.
+    /// Returns whether the acceptor has handled all requests so far, and has published the
+    /// resulting status.
     ///
-    /// A thread that fails also drops its permits, but only after it has closed the queue, so a
-    /// failed acceptor never looks idle.
+    /// A failed acceptor never looks idle: its thread drops the permits too, but only after it has
+    /// closed the queue.
     pub(super) fn is_idle(&self) -> bool {
         self.budget.used_bytes() == 0 && !self.request_queue.is_closed()
     }

@@ -13,8 +13,10 @@ use super::{AcceptorInbox, Turn};
 use crate::disk::{self, FileOwner, ScrubRequest, SpaceReporter};
 use crate::{Shared, send_reply};
 
-/// The maintenance state, which the acceptor's thread owns.
+/// The state for repairing the journal and reporting free disk space. The acceptor's thread owns
+/// it.
 pub(super) struct Maintenance {
+    /// The requests of the scrubber, the task that checks the files for damage.
     scrub_requests: mpsc::Receiver<ScrubRequest>,
     space_reporter: SpaceReporter,
 }
@@ -30,8 +32,8 @@ impl Maintenance {
         Self { scrub_requests, space_reporter: SpaceReporter::new(directory.path().to_owned()) }
     }
 
-    /// Handles the scrubber's requests, repairs damaged segments, and reports the free space when
-    /// that is due. Call this before each turn.
+    /// Handles the requests of the task that checks files for damage, repairs damaged segments, and
+    /// reports the free space when that is due. Call this before each group of requests.
     pub(super) fn maintain(
         &mut self,
         shared: &Shared,
@@ -62,7 +64,8 @@ impl Maintenance {
     }
 }
 
-/// Wakes the acceptor's thread for the scrubber, by queueing an empty list of requests.
+/// Wakes the acceptor's thread by queueing an empty list of requests. The task that checks files
+/// for damage uses this to get its own requests handled.
 struct ThreadWaker(mpsc::WeakSender<(Turn, OwnedPermit)>, Arc<MemoryBudget>);
 
 impl FileOwner for ThreadWaker {

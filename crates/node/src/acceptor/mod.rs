@@ -43,9 +43,10 @@ pub struct AcceptorStatus {
     pub promised: Option<Ballot>,
     /// The highest slot in which the acceptor has voted.
     pub highest_voted: Slot,
-    /// All slots through this one are trimmed.
+    /// The last slot whose vote has been deleted (trimmed) from the journal. All earlier slots are
+    /// trimmed too.
     pub trimmed_slot: Slot,
-    /// The format version in force, as last reported by the learners.
+    /// The format version that the cluster currently uses, as last reported by the learners.
     pub format: FormatVersion,
     /// The acceptor's most recent vote.
     pub newest_vote: Option<Accepted>,
@@ -53,9 +54,11 @@ pub struct AcceptorStatus {
     pub journal_bytes: u64,
     /// The learners whose lag prevents the acceptor from trimming its journal.
     pub lagging: BTreeSet<LearnerId>,
-    /// The state that is needed to reply to a linearizable read without waking the thread.
+    /// The state that is needed to reply to a learner's linearizable read without waking the
+    /// acceptor's thread.
     idle_reply_state: IdleAcceptor,
-    /// The state that the pre-vote responder needs.
+    /// The state that the pre-vote responder needs. That task replies to heartbeats and to queries
+    /// about the leader.
     pre_vote_state: Voter,
 }
 
@@ -103,7 +106,8 @@ impl AcceptorState {
 pub struct AcceptorHandle {
     inbox: AcceptorInbox,
     status: watch::Receiver<AcceptorStatus>,
-    /// Keeps the directory locked while the journal is damaged, because no thread owns it then.
+    /// Keeps the data directory locked if the journal is damaged. The acceptor's thread normally
+    /// holds the lock, but is not started in that case.
     _locked_directory: Option<Arc<Directory>>,
 }
 

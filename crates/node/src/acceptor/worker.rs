@@ -18,9 +18,11 @@ use super::maintenance::Maintenance;
 use super::{AcceptorStatus, Caller, Turn, current_status, state_from_standing};
 use crate::Shared;
 
-/// The bytes that a segment needs in addition to one batch, for its summary and the record headers.
+/// The bytes that a journal segment needs in addition to one batch, for the segment's summary and
+/// the record headers.
 const SEGMENT_OVERHEAD_BYTES: u64 = 4 << 10;
 
+/// The state of the acceptor's thread.
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) me: AcceptorId,
@@ -30,7 +32,10 @@ pub(super) struct Worker {
     /// [`super::AcceptorInbox::is_idle`].
     pub(super) unpublished_request_permits: Vec<OwnedPermit>,
     pub(super) status: watch::Sender<AcceptorStatus>,
+    /// Repairs the journal, and reports free disk space.
     pub(super) maintenance: Maintenance,
+    /// The acceptor's storage identity, and the replacement that it uses while its journal is
+    /// damaged.
     pub(super) identities: Identities,
 }
 
@@ -106,6 +111,7 @@ impl Worker {
         Ok(())
     }
 
+    /// Records and logs that the acceptor's membership status has changed to `standing`.
     fn report_standing(&self, standing: Standing, formed: Option<&Epoch>) {
         match standing {
             Standing::Unformed => {}
@@ -128,8 +134,8 @@ impl Worker {
         }
     }
 
-    /// Returns whether this machine is in the table of machines, but has not been promoted to a
-    /// voter yet.
+    /// Returns whether this node's machine has been added to the cluster, but has not been promoted
+    /// to a voting member yet.
     fn waits_for_promotion(&self) -> bool {
         self.shared.member_table().is_some_and(|member_table| {
             member_table.table().numbered(member_table.own().number).is_some()
@@ -137,7 +143,8 @@ impl Worker {
         })
     }
 
-    /// Routes a reply whose record is on disk: to its HTTP caller, or into `out` for the network.
+    /// Routes a reply whose journal record has been synced: to its HTTP caller, or into `out` for
+    /// the network.
     fn route_reply(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
         self.record_event(from, &reply);
         reply.tell_learners(|| self.shared.peers.known().learners(), out);
@@ -154,7 +161,7 @@ impl Worker {
         }
     }
 
-    /// Records the protocol event for `reply` in the event ring.
+    /// Records the protocol event for `reply` in the node's ring buffer of recent events.
     fn record_event(&self, from: NodeId, reply: &Reply) {
         let event = match reply {
             Reply::Promise { ballot, .. } => {

@@ -1,4 +1,5 @@
-//! Reads the certificate and the CA of a separate port for callers.
+//! Reads the certificate and the CA of the callers' port: an optional separate port for external
+//! clients.
 
 use std::sync::Arc;
 
@@ -24,8 +25,9 @@ pub(super) fn tls_files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> 
     let chain = file("callers.certificate_file", &callers.certificate_file, Content::Certificates);
     let client_authorities = (!callers.ca_file.is_empty())
         .then(|| file("callers.ca_file", &callers.ca_file, Content::Certificates));
-    // This port opens no connections, so it needs no CA to verify servers. Without a CA for
-    // callers, its own chain serves as a placeholder, which authenticates no caller.
+    // `TlsFiles` always needs a CA file, but this port opens no connections and so verifies no
+    // servers. If callers have no CA, the port's own certificate chain serves as a placeholder,
+    // which authenticates no caller.
     let authorities = client_authorities.as_ref().unwrap_or(&chain).clone();
     let key = file("callers.key_file", &callers.key_file, Content::Key);
     Some(TlsFiles { authorities, client_authorities, chain, key })

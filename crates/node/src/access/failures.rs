@@ -13,7 +13,7 @@ const FAILURE_SERIES_GAP_MAX: Duration = Duration::from_secs(30);
 /// The minimum number of failed logins in a series that is reported. Fewer may be typing errors.
 const REPORTED_FAILURES_MIN: u64 = 10;
 
-/// The maximum number of series that a node reports.
+/// The maximum number of series of failed logins that a node reports.
 const REPORTED_SERIES_MAX: usize = 10;
 
 /// Each user's current series of failed logins, with the time of its last failure. All unknown user
@@ -36,7 +36,8 @@ impl LoginFailures {
         series.insert(user.clone(), (FailingLogins { user, count, address }, now));
     }
 
-    /// Returns the long series of failures that are still going on at `now`.
+    /// Returns the series of failed logins that are long enough to report, and have not ended by
+    /// `now`.
     pub(super) fn ongoing_series(&self, now: Instant) -> Vec<FailingLogins> {
         let series = self.0.lock();
         let long = series.values().filter(|(logins, last)| {

@@ -16,6 +16,7 @@ use crate::{own_alias, own_host};
 /// A file, and the setting or variable that names it.
 #[derive(Debug, Clone)]
 pub struct NamedFile {
+    /// The name of the setting or variable that gives the path, for error messages.
     setting: &'static str,
     pub(super) path: String,
     /// What the file must contain, if it is a TLS file.
@@ -35,8 +36,11 @@ pub enum ReadError {
 
 /// The files of a node that uses TLS.
 pub(super) struct TlsFiles {
+    /// The certificates of the CAs that certify nodes.
     pub(super) authorities: NamedFile,
+    /// The certificates of the CAs that certify callers, if those are configured separately.
     pub(super) client_authorities: Option<NamedFile>,
+    /// The node's certificate, followed by its intermediate certificates.
     pub(super) chain: NamedFile,
     pub(super) key: NamedFile,
 }
@@ -101,7 +105,7 @@ impl NamedFile {
         (!path.is_empty()).then(|| Self::new("api.tokens_file", path, None))
     }
 
-    /// The file with the keys of the nodes, if `config` names one.
+    /// The file with the secret keys by which nodes authenticate each other, if `config` names one.
     #[must_use]
     pub fn node_keys(config: &Config) -> Option<Self> {
         let path = &config.api.node_key_file;
@@ -189,8 +193,9 @@ pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, S
     read_reusing_certificates(config, node, [None, None])
 }
 
-/// Like [`read`], but reuses the already validated certificates `known` and `known_to_callers` if
-/// their files have not changed.
+/// Like [`read`], but reuses certificates that are already validated if their files have not
+/// changed. `known` are those of the node's own port, and `known_to_callers` those of a separate
+/// port for callers.
 pub(super) fn read_reusing_certificates(
     config: &Config,
     node: Option<&NodeConfig>,
@@ -329,7 +334,8 @@ pub(super) fn read_node_certificates(
 ///   and the name at which it calls itself.
 /// - If the configuration does not list the node, its name is not required, but the certificate
 ///   must not belong to another node.
-/// - A machine's certificate needs only the host, if callers have their own CA or their own port.
+/// - If the configuration identifies machines by their hosts, and callers have their own CA or
+///   their own port, the certificate needs only the host.
 fn parse_and_check(
     config: &Config,
     node: Option<&NodeConfig>,

@@ -1,4 +1,5 @@
-//! Checks the files of tokens, keys and certificates that a configuration names, as nodes would.
+//! Checks the token, key and certificate files that a configuration names, in the same way as a
+//! starting node does.
 
 use std::io::ErrorKind;
 
@@ -42,6 +43,8 @@ impl Inspection {
         found
     }
 
+    /// Checks a token file or key file, if it is configured. `fault` returns the parse error for
+    /// its text.
     fn check_secrets(&mut self, file: Option<NamedFile>, fault: fn(&str) -> Option<SecretsError>) {
         if let Some(file) = file
             && let Some(error) = self.read_or_record_problem(&file).and_then(|text| fault(&text))
@@ -100,9 +103,9 @@ impl Inspection {
 
 /// Returns the nodes whose certificates should be checked on this machine.
 ///
-/// If all nodes use the same path, as in containers, the local file belongs only to the nodes that
-/// its certificate names. If it names no node, the first node is returned, so that the check
-/// reports the mismatch.
+/// If all nodes are configured with the same certificate path, as in containers, the local file
+/// belongs only to the nodes that the certificate names. If it names no node, the first node is
+/// returned, so that the check reports the mismatch.
 fn certificate_owners(config: &Config) -> Vec<&NodeConfig> {
     let all = config.nodes.iter();
     let path = &config.tls.certificate_file;

@@ -50,15 +50,19 @@ const NOT_VALID_YET_WARNING: &str =
 /// A node's current credentials: who may call the node, and what the node presents to others.
 #[derive(Debug, Default)]
 pub struct Access {
+    /// The current rules for who may call this node.
     guard: watch::Sender<Arc<Guard>>,
+    /// The token that this node presents to other nodes.
     bearer: Bearer,
     tls: Tls,
     /// The certificates of a separate port for callers.
     #[doc(hidden)]
     pub callers_tls: Tls,
     file_errors: RwLock<FileErrors>,
+    /// Counts refused calls, to rate-limit their audit lines.
     refused_calls: Mutex<audit::Refusals>,
-    /// Whether the node was started with `api.users`, and so enforces the user table.
+    /// Whether the node was started with the setting `api.users`. If so, it checks callers against
+    /// the replicated table of users and roles.
     #[doc(hidden)]
     pub obeys_users: bool,
     pub(super) user_table_lookups: UserTableLookups,
@@ -73,7 +77,8 @@ pub struct Access {
 struct FileErrors {
     /// The error in the files that the running configuration names.
     in_running_config: Option<String>,
-    /// The error in the files that a changed configuration names, which is not applied yet.
+    /// The error in the files that a new configuration names. That configuration has not been
+    /// applied yet.
     in_pending_config: Option<String>,
 }
 
@@ -162,7 +167,7 @@ impl Access {
         first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
     }
 
-    /// Returns the state of the credentials and the users as JSON, for surveys such as
+    /// Returns the state of the credentials and the users as JSON, for diagnostic commands such as
     /// `paxosd why`.
     #[must_use]
     pub fn report(&self) -> Value {
@@ -178,8 +183,8 @@ impl Access {
         })
     }
 
-    /// Records a refused `action` in the audit log, unless its caller has been refused too often in
-    /// the current period.
+    /// Records a refused `action` in the audit log. The lines are rate-limited, so nothing is
+    /// logged for a caller that was refused too often recently.
     #[doc(hidden)]
     pub fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
         if let Some(origin) =
@@ -238,8 +243,8 @@ impl Access {
         let hosts = guard.hosts.clone();
         let files_changed = Guard { nodes, hosts, ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
-        // Take the users from `old`, not from `before`: another task may just have fetched a newer
-        // user table.
+        // Take the users from `old`, not from `before`: another task may have fetched a newer user
+        // table since `before` was read.
         self.guard.send_modify(|old| *old = Arc::new(Guard { users: old.users.clone(), ..guard }));
         certificates_changed || files_changed
     }
@@ -263,7 +268,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
     let mut last_error = None;
     let mut logged_error = None;
     let mut logged_warning = None;
-    // Changed tokens or keys, which are applied once a second read finds them again.
+    // Changed tokens or keys that have been read only once. They are applied when the next read
+    // finds the same content.
     let mut unsettled = None;
     loop {
         if shared.access.refused_calls().is_period_over() {
@@ -289,7 +295,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         })
         .await
         {
-            // A half-written token or key file can be valid too, so read a changed file twice.
+            // A half-written token or key file may happen to parse. So apply a change only after
+            // two reads in a row have found the same content.
             Ok(Ok(found))
                 if have_secrets_changed(&in_use, &found.guard)
                     && last_read.as_ref() != Some(&found.guard) =>
@@ -331,7 +338,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         shared.access.set_running_config_error(logged_error.clone());
         let is_refused = shared.access.credential_file_error().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
-        // The text changes only once a day, so the warning is logged once a day.
+        // The warning is logged only when its text changes. The text counts the days left, so that
+        // happens once a day.
         let warning = shared
             .access
             .certificates()

@@ -17,8 +17,8 @@ use tracing::warn;
 
 use crate::Shared;
 
-/// Returns the path of the marker file in which `paxosd etcd` records that the key in `key_file`
-/// was derived from a weak cluster token.
+/// Returns the path of a marker file beside `key_file`. `paxosd etcd` writes the marker if it has
+/// derived the key from a cluster token that is easy to guess.
 #[must_use]
 pub fn guessable_key_file(key_file: &Path) -> PathBuf {
     key_file.with_extension("guessable")
@@ -31,7 +31,8 @@ pub(super) async fn check_impersonation_risks(shared: &Shared) {
     let guard = shared.access.guard();
     let mut found = Vec::new();
     if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
-        // Without a CA for callers, `authorities` holds the certificate chain of the callers' port.
+        // Check whether both ports trust the same CA. If callers have no CA, `authorities` holds
+        // the certificate chain of the callers' port instead.
         if let [Some(peers), Some(callers)] = shared.access.certificates()
             && descends_from(&callers.pem().authorities, &peers.pem().authorities)
         {

@@ -20,8 +20,8 @@ pub const PASSWORD_BYTES_MAX: usize = 72;
 /// The bcrypt cost of new hashes. etcd uses the same default.
 const BCRYPT_COST: u32 = 10;
 
-/// A stored hash with a higher bcrypt cost matches no password, because checking it would delay all
-/// other logins for too long.
+/// The highest bcrypt cost that is accepted in a stored hash. A hash with a higher cost matches no
+/// password, because checking it would delay all other logins for too long.
 const BCRYPT_COST_MAX: u32 = 15;
 
 /// The number of login queues. A login waits in the queue that its user name hashes to, and the
@@ -34,8 +34,8 @@ const LOGINS_PER_QUEUE_MAX: usize = 256;
 /// The maximum number of correct logins that a queue caches. A full cache is cleared.
 const CACHED_CORRECT_LOGINS_MAX: usize = 1024;
 
-/// The maximum number of refused logins that the node caches. A full cache is cleared. bcrypt needs
-/// an hour to refuse this many.
+/// The maximum number of refused logins that the node caches. A full cache is cleared. Filling the
+/// cache takes about an hour of bcrypt checks.
 const CACHED_REFUSED_LOGINS_MAX: usize = 16_384;
 
 /// After a wrong password, the next check is delayed by this multiple of the time that the check
@@ -64,6 +64,7 @@ pub struct Passwords {
 
 #[derive(Debug)]
 struct LoginQueue {
+    /// One permit for each login that may wait in this queue.
     permits: Semaphore,
     /// The digests of correct logins. Only the login at the head of the queue may consult them, so
     /// the cache does not make guessing faster.

@@ -1,4 +1,5 @@
-//! Holds a node's copy of the user table, and the calls that wait for it to be confirmed.
+//! Holds a node's copy of the user table, and the API calls that wait until that copy is known to
+//! be up to date.
 //!
 //! The copy may be stale. A call that needs current permissions waits for a linearizable lookup
 //! that begins after the call has arrived. All waiting calls share that lookup.
@@ -13,14 +14,15 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Access;
 
-/// The maximum number of calls that wait for one lookup.
+/// The maximum number of API calls that may wait for one lookup of the user table.
 const WAITING_CALLS_MAX: usize = 16_384;
 
-/// A waiting call: the hash of a login token that the lookup must also fetch, if any, and the
-/// channel for the reply. The sender is dropped if the lookup fails.
+/// An API call that waits for a lookup of the user table. The first field is the hash of a login
+/// token that the lookup must also fetch, if any. The second receives the reply, and is dropped if
+/// the lookup fails.
 type WaitingCall = (Option<TokenHash>, oneshot::Sender<()>);
 
-/// The calls that share the next linearizable lookup of the users.
+/// The API calls that wait for the next linearizable lookup of the user table, which they share.
 #[derive(Debug, Default)]
 pub(crate) struct UserTableLookups {
     waiting: Mutex<Vec<WaitingCall>>,
@@ -29,8 +31,8 @@ pub(crate) struct UserTableLookups {
 }
 
 impl UserTableLookups {
-    /// Waits for the next lookup that has not begun yet, which also fetches `login`. Returns
-    /// `false` if the lookup fails, or too many calls are waiting.
+    /// Waits for a lookup of the user table that begins after this call. The lookup also fetches
+    /// `login`. Returns `false` if the lookup fails, or too many calls are waiting.
     pub(crate) async fn wait_for_next_lookup(&self, login: Option<TokenHash>) -> bool {
         let (reply, confirmed) = oneshot::channel();
         {
@@ -44,8 +46,8 @@ impl UserTableLookups {
         confirmed.await.is_ok()
     }
 
-    /// Adds `login` to the next lookup without waiting for it. Does nothing if many calls are
-    /// already waiting.
+    /// Makes the next lookup of the user table also fetch `login`, without waiting for that lookup.
+    /// Does nothing if many calls are already waiting.
     fn add_to_next_lookup(&self, login: TokenHash) {
         let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_CALLS_MAX / 16 {

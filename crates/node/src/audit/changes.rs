@@ -6,7 +6,7 @@ use paxosd_core::types::Revision;
 
 use super::{Line, Origin};
 
-/// Longer keys are truncated in the audit log.
+/// The length at which the audit log truncates a key, in bytes.
 const LOGGED_KEY_BYTES_MAX: usize = 200;
 
 impl Line {
@@ -26,7 +26,8 @@ impl Line {
     }
 
     /// Records the outcome of an applied request. `written` is the revision that it created, if
-    /// any, and `else_appends` says whether its else branch appends to the list.
+    /// any. `else_appends` says whether the transaction's else branch appends to the list of
+    /// values.
     pub(crate) fn on_applied(
         &mut self,
         answer: Option<&RequestResult>,
@@ -55,8 +56,7 @@ impl Line {
 /// Returns the action and the detail of the audit line for `request`, or `None` if it is not
 /// audited.
 fn action_and_detail(request: &Request, audits_writes: bool) -> Option<(&'static str, String)> {
-    // Never log the id of a lease: while the lease has no keys, only the secrecy of its id protects
-    // it.
+    // Never log the id of a lease. While a lease has no keys, anyone who knows its id can use it.
     let write = |what: &str| audits_writes.then(|| ("write", what.to_owned()));
     match request {
         Request::Within(_, request) | Request::WithExtras(_, request) => {

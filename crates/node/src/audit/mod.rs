@@ -27,6 +27,7 @@ pub(super) use self::refusals::Refusals;
 pub(super) const AUDIT_LOG_TARGET: &str = "paxosd::audit";
 
 tokio::task_local! {
+    /// Who has made the API call that this task serves.
     static ORIGIN: Option<Origin>;
 }
 
@@ -37,13 +38,14 @@ pub struct Origin {
     pub address: Option<IpAddr>,
     pub method: Method,
     pub route: &'static str,
-    /// The key or other object that the call concerns, once a handler has named it. The outer
-    /// `Option` is `None` if no audit line could need the object.
+    /// The key or other object that the call concerns, for the audit line. The inner `Option` is
+    /// set once a handler has named the object. The outer `Option` is `None` if no audit line could
+    /// need it.
     pub object: Option<Arc<Mutex<Option<String>>>>,
 }
 
 impl Origin {
-    /// The origin of the call that this task serves.
+    /// Returns who has made the API call that this task serves, or `None` outside such a call.
     pub fn current() -> Option<Self> {
         ORIGIN.try_with(Clone::clone).ok()?
     }
@@ -53,7 +55,8 @@ impl Origin {
         ORIGIN.scope(origin, call)
     }
 
-    /// Names the object that the current call concerns, for its next audit line.
+    /// Records the key or other object that the current API call concerns, so that the call's next
+    /// audit line shows it.
     pub fn name_object(object: Option<String>) {
         if let Some(origin) = Self::current() {
             origin.replace_object(object);

@@ -9,7 +9,8 @@ use tracing::{field, info};
 
 use super::{AUDIT_LOG_TARGET, Origin};
 
-/// The length of a counting period, which begins with the first refusal.
+/// The length of the period over which refused calls are counted. A period begins with its first
+/// refusal.
 const COUNTING_PERIOD: Duration = Duration::from_secs(10);
 
 /// How many refusals of one caller at one address are logged in a period.
@@ -18,10 +19,11 @@ const LOGGED_REFUSALS_PER_CALLER_MAX: u64 = 5;
 /// The maximum number of callers that are counted separately in a period.
 const COUNTED_CALLERS_MAX: usize = 50;
 
-/// The refusals of the current period.
+/// Counts the refused calls of the current period, to rate-limit their audit lines.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     period_started_at: Option<Instant>,
+    /// The number of refusals for each caller name and address.
     counts: BTreeMap<(String, Option<IpAddr>), u64>,
     /// The refusals of all callers beyond the first [`COUNTED_CALLERS_MAX`].
     other_callers_count: u64,
@@ -41,7 +43,7 @@ impl Refusals {
         *count <= LOGGED_REFUSALS_PER_CALLER_MAX
     }
 
-    /// Whether the period is over.
+    /// Returns whether the current counting period has lasted `COUNTING_PERIOD`.
     pub(crate) fn is_period_over(&self) -> bool {
         self.period_started_at.is_some_and(|since| since.elapsed() >= COUNTING_PERIOD)
     }

@@ -33,14 +33,14 @@ pub struct Changed {
     pub after: Revision,
 }
 
-/// The *extras* that a caller requests for a transaction: appends to the list, or an idempotency
-/// key.
+/// The *extras* that a caller requests for a transaction: values to append to the replicated list,
+/// or an idempotency key.
 #[derive(Debug)]
 pub struct WantedExtras {
     /// What the transaction does in addition to changing keys.
     pub extras: Extras,
-    /// Whether to apply the transaction without the extras if the cluster's format version does not
-    /// support them yet.
+    /// Whether to apply the transaction without its appends and idempotency key if the cluster's
+    /// format version does not support them yet.
     pub is_optional: bool,
 }
 
@@ -64,11 +64,11 @@ impl KvClient {
         self.change_with(caller, change, None, timeout)
     }
 
-    /// Like `change_for`, but the transaction may also append to the list or have an idempotency
-    /// key, as `wanted` specifies.
+    /// Like `change_for`, but the transaction may also append to the list of values or have an
+    /// idempotency key, as `wanted` specifies.
     ///
-    /// A refused transaction is sent again if that can help: as a large transaction, without
-    /// optional extras, or with the caller's refreshed permissions.
+    /// A refused transaction is sent again if that can help: with higher size limits, without the
+    /// optional parts of `wanted`, or with the caller's refreshed permissions.
     #[doc(hidden)]
     pub async fn change_with(
         &self,
@@ -135,9 +135,9 @@ impl KvClient {
         changed
     }
 
-    /// Returns the outcome of the first write that used an idempotency key, after the write
-    /// `refused` has failed with [`CallError::KeyReused`]. Returns `None` with older learners,
-    /// which do not report it.
+    /// Returns the outcome of the original write with an idempotency key. `refused` is a later
+    /// write that has failed with [`CallError::KeyReused`] because it used the same key. Returns
+    /// `None` with older learners, which do not report that outcome.
     #[doc(hidden)]
     pub async fn first_outcome(&self, refused: CommandId) -> Option<Receipt> {
         let result = self.gateway.ask(|reply| Call::Request(refused, reply)).await?.ok()??;
@@ -149,8 +149,8 @@ impl KvClient {
 
     /// Submits an encoded request through the gateway, and waits for its result.
     ///
-    /// `if_unsupported` is the error to report if the learners refuse the request as malformed,
-    /// which means that the format version in force does not include it.
+    /// `if_unsupported` is the error to report if the learners refuse the request as malformed.
+    /// Such a refusal means that the cluster's current format version does not support the request.
     async fn submit_and_await_result(
         &self,
         request: Bytes,
@@ -170,8 +170,8 @@ impl KvClient {
                 Call::Keys { request: request.clone(), timeout: remaining, reply }.with_pass(pass)
             };
             let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
-            // Retry if the gateway refused the write because the node was cut off just after the
-            // check above.
+            // Retry if the gateway refused the write because the node lost contact with the leader
+            // just after the check above.
             if !is_not_applied(&reply)
                 || !self.should_wait_for_leader()
                 || Instant::now() >= deadline
@@ -222,9 +222,9 @@ impl KvClient {
             Some(RequestResult::Done | RequestResult::Txn(_) | RequestResult::Lease(_)) => {}
         }
         if let Some(RequestResult::Lease(_)) = answer {
-            // A learner that is busy applying a long slot still replies to lease renewals, but with
-            // the revision from before that slot. So report the highest revision that this node has
-            // returned instead.
+            // A learner that is busy applying a large batch still replies to lease renewals, but
+            // with the revision from before that batch. So report the highest revision that this
+            // node has returned instead.
             let newest = self.feed.highest_returned_revision();
             return Ok(Changed { answer, before: newest, after: newest });
         }
@@ -240,7 +240,8 @@ impl KvClient {
     }
 
     /// Fetches from a learner the result of an encoded request that was applied after the revision
-    /// `before`. This is needed when the result is too long for the learner's notice.
+    /// `before`. This is needed when the result was too long to be included in the learner's
+    /// notification of the outcome.
     async fn fetch_result(
         &self,
         request: Bytes,
@@ -258,8 +259,8 @@ impl KvClient {
     }
 }
 
-/// Checks that the caller may make `change`, and append the values in `wanted` to the list. Repeat
-/// this before each attempt.
+/// Checks that the caller may make `change`, and may append the values in `wanted` to the list of
+/// values. Repeat this before each attempt.
 async fn check_permissions(
     permissions: &mut Permissions<'_>,
     change: &Change,
@@ -275,17 +276,17 @@ async fn check_permissions(
         let Some(WantedExtras { extras, .. }) = wanted else { return Ok(()) };
         let pass = permissions.pass();
         Box::pin(permissions.check_list_appends(extras)).await?;
-        // If checking the list has refreshed the permissions, check the keys again: the newer
-        // permissions may forbid one.
+        // The check of the appends may have refreshed the permissions, which changes `pass`. In
+        // that case check the keys again, because the newer permissions may forbid one.
         if permissions.pass() == pass {
             return Ok(());
         }
     }
 }
 
-/// Validates `change` against `limits`. A transaction is turned into a `LargeTxn`, which carries
-/// the limits, only if it exceeds the default ones, because older learners cannot decode a
-/// `LargeTxn`.
+/// Validates `change` against `limits`. A transaction that exceeds the default limits becomes a
+/// `LargeTxn`, which carries the higher limits. Other transactions stay as they are, because older
+/// learners cannot decode a `LargeTxn`.
 fn apply_txn_limits(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
     let Change::Txn(txn) = change else { return change.check().map(|()| change) };
     txn.check_within(limits)?;
@@ -309,6 +310,8 @@ fn is_not_applied(reply: &WriteReply) -> bool {
     reply.answer.as_ref().is_some_and(|result| result.outcome == Outcome::NotApplied)
 }
 
+/// Returns whether `error` says that the cluster's format version is too old for appends or an
+/// idempotency key in a transaction.
 const fn are_extras_unsupported(error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::NotApplied { why: Rejection::NoExtras, .. }))
 }

@@ -65,7 +65,7 @@ pub enum CallError {
     /// No learner knows this request id.
     #[error("no learner remembers this request: it never existed, or it is too old")]
     NotRemembered(CommandId),
-    /// No learner responded to a forwarded read.
+    /// No learner responded to a read that this node forwarded.
     #[error("no learner answered")]
     NoLearners,
     /// Nodes of another cluster responded at the learners' addresses. Each string describes one of
@@ -85,10 +85,10 @@ pub enum CallError {
     /// holds a learner's report of the reachable acceptors, if one was obtained.
     #[error("this node is cut off from the leader and from a quorum of acceptors")]
     CutOff(Option<Value>),
-    /// This learner has a fault, and must not serve.
+    /// This learner must not serve reads because of a fault, which the string describes.
     #[error("{0}")]
     NotServing(String),
-    /// This learner is new, and serves no stale reads yet.
+    /// This learner has not caught up with the cluster yet, so it serves no stale reads.
     #[error("{}", super::NOT_CAUGHT_UP)]
     NotCaughtUp,
     /// Too many reads wait at this learner.
@@ -97,7 +97,7 @@ pub enum CallError {
     /// This learner did not serve the read in time.
     #[error("a quorum of acceptors did not answer, or this learner is behind it")]
     ReadTimedOut(QuorumState),
-    /// The index that the read waits for was not delivered in time.
+    /// The read waits for a value at a given index, and that value was not delivered in time.
     #[error("index {after} is not delivered yet; the highest is {highest}")]
     NotDelivered {
         /// The index that the read waits for.
@@ -134,19 +134,19 @@ pub enum Rejection {
     /// The leader's queue is full.
     #[error("The leader's queue is full")]
     Busy,
-    /// The format version in force does not support keys.
+    /// The cluster's current format version does not support the key-value store.
     #[error("some nodes run an older version of paxosd, or have not joined the new cluster yet")]
     OldPrograms,
-    /// The cluster's format version is too old to check the lease of a caller that is restricted to
-    /// key prefixes.
+    /// The caller may use only certain key prefixes, and the cluster's format version is too old to
+    /// let such a caller use leases.
     #[error("a caller with prefixes can use leases only from format version 7 on")]
     NoPrefixes,
     /// The transaction exceeds the default limits, which needs format version 8. The cluster has
     /// not activated that version yet.
     #[error("larger transactions need format version 8; upgrade all nodes")]
     NoLargeTxns,
-    /// The transaction appends to the list or has an idempotency key, which needs format version 9.
-    /// The cluster has not activated that version yet.
+    /// The transaction appends to the list of values or has an idempotency key, which needs format
+    /// version 9. The cluster has not activated that version yet.
     #[error("appends in a transaction and idempotency keys on keys need format version 9")]
     NoExtras,
     /// The acceptors' journals are full, because the named learners lag and so prevent trimming.

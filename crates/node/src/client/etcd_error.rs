@@ -42,11 +42,11 @@ impl From<CallError> for Error {
             | CallError::UnreadableAnswer
             | CallError::NotServing(_)
             | CallError::LogUnreadable(_) => {
-                // etcd has no text for these errors. Keep the prefix "503", with which older
-                // versions of paxosd begin theirs.
+                // etcd has no text for these errors. Keep the prefix "503", because older versions
+                // of paxosd begin these messages with it.
                 Self::unavailable(format!("503 {error}"))
             }
-            // Only calls to the list produce these errors, never etcd's API.
+            // Only the API for the list of values produces these errors, never etcd's API.
             CallError::KeyReused(_)
             | CallError::NeverSent(_)
             | CallError::NotRemembered(_)
@@ -73,7 +73,7 @@ pub fn denied(denial: &Denial, has_token: bool) -> Error {
     match denial {
         // etcd returns the same error for a certificate whose common name is not a user.
         Denial::UnknownCertificate(_) => Error::permission_denied(),
-        // No token would help, so etcd's text would mislead.
+        // etcd's own "permission denied" text would mislead here, because no token would help.
         Denial::NoTls => Error::new(
             Code::PermissionDenied,
             "TLS required: this node takes encrypted calls only; give your client the certificate \

@@ -27,7 +27,8 @@ use crate::gateway::GatewayHandle;
 /// How long a learner may take to begin sending a snapshot file. It must read all keys first.
 const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest message of a learner: 64 MiB of keys and values, and their encoding.
+/// The maximum size of one message from a learner. It allows for 64 MiB of keys and values, plus
+/// their encoding.
 pub(super) const LEARNER_MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// The outcome of one attempt to read keys. An error of the store counts as a result too, and ends
@@ -40,6 +41,8 @@ pub struct KvClient {
     pub(super) shared: Arc<Shared>,
     pub(super) gateway: GatewayHandle,
     pub(super) learners: LearnerClient,
+    /// The handle to the watch task. It also tracks the highest revision that this node has
+    /// returned.
     pub(super) feed: Feed,
     /// Whether calls wait for a leader, instead of failing at once, if this node was cut off from
     /// the leader only recently.
@@ -47,7 +50,8 @@ pub struct KvClient {
 }
 
 impl KvClient {
-    /// A client that writes through `gateway`. Its watches share `feed`.
+    /// Creates a client that writes through `gateway`. Its watches are served by the task behind
+    /// `feed`.
     #[must_use]
     pub fn new(shared: Arc<Shared>, gateway: GatewayHandle, feed: Feed) -> Self {
         let learners = LearnerClient::new(shared.clone(), gateway.clone());
@@ -71,27 +75,29 @@ impl KvClient {
         permissions
     }
 
-    /// See [`confirm_users`](super::confirm_users).
+    /// Waits until this node's copy of the user table is up to date. See
+    /// [`confirm_users`](super::confirm_users).
     #[doc(hidden)]
     pub async fn confirm_users(&self) -> Result<(), CallError> {
         let options = (None, self.shared.client_timeout());
         confirm_users_patiently(&self.shared, options, self.waits_for_leader).await
     }
 
-    /// See [`Shared::is_cut_off`].
+    /// Returns whether this node has lost contact with the leader. See [`Shared::is_cut_off`].
     #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.shared.is_cut_off()
     }
 
-    /// See [`Shared::until_cut_off`].
+    /// Completes when this node has lost contact with the leader. See [`Shared::until_cut_off`].
     #[doc(hidden)]
     pub fn until_cut_off(&self) -> impl Future<Output = ()> {
         self.shared.until_cut_off()
     }
 
-    /// See [`Shared::unless_cut_off`].
+    /// Awaits `read`. Returns `None` if this node has lost contact with the leader and `read` does
+    /// not finish soon. See [`Shared::unless_cut_off`].
     #[doc(hidden)]
     pub fn unless_cut_off<F: Future>(&self, read: F) -> impl Future<Output = Option<F::Output>> {
         self.shared.unless_cut_off(read)
@@ -108,7 +114,7 @@ impl KvClient {
     ///
     /// A linearizable result includes every change that was confirmed before the call. A stale
     /// result that contains keys includes at least the changes that this node has confirmed, unless
-    /// the node is cut off.
+    /// the node has lost contact with the leader.
     ///
     /// # Errors
     /// When the store refuses the lookup, or no learner responds within `timeout`.
@@ -182,8 +188,9 @@ impl KvClient {
         Ok(if is_linearizable { found.revision } else { self.feed.highest_returned_revision() })
     }
 
-    /// Returns the options for a read that may use any route. A stale read that `has_keys` must see
-    /// at least the highest revision that this node has returned.
+    /// Returns the options for a read that may reach a learner in any way: over a link, within this
+    /// process, or over HTTP. If a stale read `has_keys`, it must see at least the highest revision
+    /// that this node has returned.
     pub(super) fn read_options(
         &self,
         is_linearizable: bool,

@@ -24,7 +24,7 @@ use crate::gateway::{Call, GatewayHandle};
 /// arrive.
 pub(super) const EXTRA_TIME_FOR_ERROR_RESPONSE: Duration = Duration::from_secs(1);
 
-/// Reads from the learners of the cluster, for the callers of a gateway.
+/// Sends reads to the learners of the cluster, on behalf of this node's API callers.
 #[derive(Debug, Clone)]
 pub struct LearnerClient {
     shared: Arc<Shared>,
@@ -61,9 +61,10 @@ impl LearnerClient {
     pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
         let ask = |attempt: Attempt| async move {
             match self.send_read_over_link(attempt, Subject::Values(reading)).await {
-                // A learner keeps the newest values in memory, so if it declines to read them, it
-                // cannot serve reads at all now. Declining older values is normal: they are on
-                // disk, which it reads only for HTTP requests.
+                // Without `from`, the read wants the newest values, which a learner keeps in
+                // memory. A learner that declines such a read cannot serve at all, so count that as
+                // a failure. Declining older values is normal, because the learner reads from disk
+                // only for HTTP requests.
                 Err(AttemptError::<()>::Declined(_)) if reading.from.is_none() => {
                     Err(AttemptError::Failed)
                 }
@@ -99,7 +100,7 @@ impl LearnerClient {
     /// not 410, 429 or 503, or else the last response, together with the learner that sent it.
     ///
     /// # Errors
-    /// When no learner responds, or this node is cut off.
+    /// When no learner responds, or this node has lost contact with the leader.
     pub async fn forward(
         &self,
         UseHttp { slow }: UseHttp,
@@ -140,7 +141,8 @@ impl LearnerClient {
             let to = address_of(&self.shared, learner)?;
             let request = Request::new(Full::default());
             let response = self.shared.http.proxy(&to, path, request, duration_max).await?;
-            // Another learner may be less busy, be further ahead, or have deleted less.
+            // Try another learner after these statuses. It may be less busy, be further ahead, or
+            // still have the deleted values.
             let is_final = !matches!(
                 response.status(),
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::GONE
@@ -157,7 +159,8 @@ impl LearnerClient {
         }
     }
 
-    /// Returns the format version in force at a healthy learner, if one responds soon.
+    /// Returns the cluster's current format version, as a healthy learner reports it, or `None` if
+    /// no learner responds soon.
     #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
         let reply =
@@ -213,8 +216,8 @@ impl LearnerClient {
         encoded: &Bytes,
         linearizable: bool,
     ) -> Result<Bytes, AttemptError<R>> {
-        // Send a long lookup only to a learner that can decline it. An older learner would run it
-        // in its own task, and stop delivering slots meanwhile.
+        // Send a slow lookup only to a learner that is new enough to decline it. An older learner
+        // would run the lookup in its main task, and stop delivering slots meanwhile.
         let needs =
             || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::HUBS };
         if self.shared.peers.is_too_old(attempt.learner.node(), needs) {

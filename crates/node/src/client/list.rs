@@ -1,4 +1,4 @@
-//! Appends values to the list, and finds out the outcome of a write.
+//! Appends values to the replicated list of values, and finds out the outcome of a write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ const VALUE_DETAILS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a learner may take to search its log.
 pub(super) const LOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Writes values for the callers of a client node or a proposer.
+/// Appends values to the replicated list, on behalf of the API callers of a client node or a
+/// proposer.
 #[derive(Debug, Clone)]
 pub struct ListClient {
     shared: Arc<Shared>,
@@ -91,9 +92,9 @@ impl ListClient {
         self.shared.access.guard().are_users_enabled()
     }
 
-    /// If this node has just started, waits until it has fetched the user table, which says whether
-    /// writes must prove their caller's permissions. Call this before a write that would not be
-    /// retried if it were refused.
+    /// If this node has just started, waits until it has fetched the user table. Only then does the
+    /// node know whether writes must carry a proof of their caller's permissions. Call this before
+    /// a write that would not be retried after a refusal.
     #[doc(hidden)]
     pub async fn await_users(&self) {
         if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
@@ -101,8 +102,9 @@ impl ListClient {
         }
     }
 
-    /// Hands `values` to the gateway, which keeps the order of these calls. The gateway tries for
-    /// `timeout`. With `wait`, [`settled`](Self::settled) waits for the outcome.
+    /// Hands `values` to the gateway, which submits writes in the order of the calls to this
+    /// function, and retries for up to `timeout`. If `wait` is set, [`settled`](Self::settled)
+    /// waits for the outcome.
     ///
     /// # Errors
     /// When the values are too large, or the node stops.
@@ -117,8 +119,9 @@ impl ListClient {
         self.submit_with(pass, values, key, timeout, wait).await
     }
 
-    /// Like [`submit`](Self::submit), but the write carries the caller's `pass`, by which the
-    /// learners verify its permissions.
+    /// Like [`submit`](Self::submit), but the write carries `pass`: the proof that this node has
+    /// checked the caller's permissions. Learners refuse the write if those permissions were
+    /// revoked since.
     #[doc(hidden)]
     pub async fn submit_with(
         &self,
@@ -194,8 +197,9 @@ impl ListClient {
             }
             Err(_) => None,
         };
-        // A gateway whose virtual machine was reverted to a snapshot has forgotten what it sent
-        // afterwards. So trust its "never sent" only if the log does not know the request either.
+        // Here `known` is an error if the gateway claims that it never sent the request. That can
+        // be wrong if its virtual machine was reverted to a snapshot. So trust the claim only if
+        // the learner's log has no outcome for the request either.
         if known.is_err()
             && described.as_ref().is_some_and(|described| described.outcome() == Outcome::Pending)
         {
@@ -258,8 +262,10 @@ impl ListClient {
 /// The outcome of a request, as a learner's `GET /requests/{id}` describes it.
 #[derive(Debug, Deserialize)]
 pub struct Described {
+    /// The outcome as text, such as `applied`, `not_applied` or `pending`.
     state: String,
-    /// The command to cancel, if no gateway retries it any more.
+    /// The id of a command that the reader should cancel to make the outcome final. It is set if no
+    /// gateway retries that command any more.
     #[serde(default)]
     cancel: Option<String>,
     #[serde(default)]

@@ -20,14 +20,14 @@ use crate::learner::{
     Asker, Call, Caller, LearnerHandle, Missing, Plan, Text, TooManyReads, ValueSource, Wanted,
 };
 
-/// Why a new learner does not serve.
+/// The error text for a read at a learner that has not caught up yet.
 pub const NOT_CAUGHT_UP: &str = "it began with an empty directory or a damaged one, and has not \
                                  caught up with a majority of the acceptors yet";
 
-/// Why a learner does not serve while it installs a snapshot.
+/// The error text for a read at a learner that is installing a snapshot.
 pub const LOADING: &str = "it loads the snapshot of another learner";
 
-/// Reads values and keys for the callers of a learner.
+/// Reads values and keys from the learner in this process.
 #[derive(Debug, Clone)]
 pub struct LocalLearner {
     pub(super) shared: Arc<Shared>,
@@ -64,7 +64,8 @@ impl LocalLearner {
         let readiness = Readiness {
             is_faulty: fault.is_some(),
             has_caught_up: self.handle.has_caught_up(),
-            // Being far behind matters only for reads over a link.
+            // Lag does not prevent these reads. It matters only for reads that gateways send over a
+            // link.
             is_far_behind: false,
         };
         let kind = if is_linearizable { ReadKind::Linearizable } else { ReadKind::Stale };
@@ -96,16 +97,16 @@ impl LocalLearner {
         fail_if_deleted(plan)
     }
 
-    /// Returns the digest of the cluster's first epoch. It identifies the list's history, and
-    /// changes when the cluster is restored.
+    /// Returns the digest of the cluster's first epoch. It identifies the history of the list of
+    /// values, and changes when the cluster is restored from a backup.
     #[doc(hidden)]
     #[must_use]
     pub fn history(&self) -> Option<paxosd_core::types::EpochDigest> {
         self.shared.cluster.founded()
     }
 
-    /// Returns the range of indices around `index` that a restore has skipped, or `None` if `index`
-    /// was not skipped.
+    /// Returns the range of unused indices around `index`, or `None` if `index` is in no such gap.
+    /// A restore from a backup creates a gap by skipping indices.
     #[doc(hidden)]
     #[must_use]
     pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
@@ -133,7 +134,8 @@ impl LocalLearner {
         }
     }
 
-    /// Returns the next piece of the response body that `text` produces.
+    /// Returns the next piece of a long response body. `text` holds the progress of the response,
+    /// and renders its values.
     ///
     /// # Errors
     /// When the learner has a fault by now, or the next value is deleted or cannot be read.

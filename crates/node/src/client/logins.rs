@@ -10,8 +10,8 @@ use tokio::time::sleep;
 use super::{CallError, KvClient};
 
 impl KvClient {
-    /// Writes a new login with `token` into the log, for the user whose credentials have this
-    /// `generation`.
+    /// Writes a new login with `token` into the replicated log. `generation` identifies the user
+    /// together with its current password.
     #[doc(hidden)]
     pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
@@ -20,7 +20,8 @@ impl KvClient {
         Ok(login)
     }
 
-    /// Starts the task that prolongs logins until the node stops.
+    /// Starts the task that extends the lifetime of logins that are in use. It runs until the node
+    /// stops.
     #[doc(hidden)]
     pub fn start_prolonging(self) {
         let shared = self.shared.clone();
@@ -58,10 +59,11 @@ impl KvClient {
                         )
                         .await;
                     }
-                    // Prolonging needs format version 9, which is not in force yet.
+                    // Extending a login needs format version 9, which the cluster does not use yet.
                     Err(CallError::Refused(_)) => {}
                     Err(_) => {
-                        // Mark the logins as used again, so that the next round retries.
+                        // Mark the logins as used again, so that the next iteration retries the
+                        // write.
                         for token in &tokens {
                             users.use_login(token);
                         }

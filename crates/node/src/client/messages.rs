@@ -30,6 +30,7 @@ pub(super) struct MessageReader {
     body: Body,
     budget: &'static MemoryBudget,
 
+    /// The bytes that were received from `body`, but not returned yet.
     unread: BytesMut,
     /// The memory permit for the message that is currently arriving.
     permit: Option<Permit>,

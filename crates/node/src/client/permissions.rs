@@ -12,17 +12,21 @@ use super::{CallError, confirm_users_patiently};
 use crate::Shared;
 use crate::audit::Origin;
 
-/// A caller's permissions during one call.
+/// A caller's permissions during one API call.
 ///
-/// Call [`check`](Self::check) before each attempt, send [`pass`](Self::pass) with the attempt, and
-/// give its error to [`retries`](Self::retries), which says whether to try again.
+/// Call [`check`](Self::check) before each attempt, and send the proof of that check,
+/// [`pass`](Self::pass), with the attempt. Then give the attempt's error to
+/// [`retries`](Self::retries), which says whether to try again.
 #[derive(Debug)]
 pub struct Permissions<'a> {
     shared: &'a Shared,
-    /// The guard's decision when the call arrived.
+    /// The result of the access check when the call arrived.
     original_admission: &'a Admission,
-    /// The guard's decision after the user table was last refreshed for this call.
+    /// The result of repeating the access check, after the user table was last refreshed for this
+    /// call.
     refreshed_admission: Option<Box<Admission>>,
+    /// Counts the refusals of this call, to limit how often it refreshes the permissions and
+    /// retries.
     attempts: Attempts,
     /// Whether the call waits for a leader, instead of failing, if this node was cut off from the
     /// leader only recently.
@@ -40,12 +44,14 @@ impl<'a> Permissions<'a> {
         }
     }
 
+    /// Returns the keys that the caller may currently use.
     pub(super) fn scope(&self) -> &Scope {
         &self.admission().scope
     }
 
-    /// Returns the pass that a request must carry, so that the learners can verify that the
-    /// permissions which were checked last are still valid.
+    /// Returns the pass that a request must carry: the proof that this node has checked the
+    /// caller's permissions. Learners use it to verify that those permissions have not been revoked
+    /// since.
     #[must_use]
     pub fn pass(&self) -> Option<Pass> {
         self.shared.access.pass_of(self.admission())
@@ -71,7 +77,8 @@ impl<'a> Permissions<'a> {
         Ok(())
     }
 
-    /// Like [`check`](Self::check), for the values that a transaction appends to the list.
+    /// Like [`check`](Self::check), but checks that the caller may make the transaction's appends
+    /// to the list of values.
     pub(super) async fn check_list_appends(&mut self, extras: &Extras) -> Result<(), CallError> {
         while let Err(problem) = self.admission().check_list(extras) {
             if !self.should_refresh_after(Setback::Denied) {
@@ -93,8 +100,8 @@ impl<'a> Permissions<'a> {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
                 self.should_refresh_after(Setback::NotAdmitted)
             }
-            // The learners checked the lease against the key ranges that this node sent, which may
-            // be stale.
+            // The learners refused the use of a lease, based on the permitted key ranges that this
+            // node sent. Those ranges may be stale, so a refresh can help.
             Some(CallError::Refused(Refusal::SharedLease)) => {
                 self.should_refresh_after(Setback::Denied)
             }
@@ -126,23 +133,26 @@ impl<'a> Permissions<'a> {
         self.refreshed_admission.is_some()
     }
 
+    /// Returns the latest result of the access check.
     fn admission(&self) -> &Admission {
         self.refreshed_admission.as_deref().unwrap_or(self.original_admission)
     }
 
+    /// Returns whether a change of the user table can change this caller's permissions.
     const fn depends_on_users(&self) -> bool {
         self.shared.access.depends_on_users(self.original_admission)
     }
 
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
     fn should_refresh_after(&mut self, setback: Setback) -> bool {
-        // A refresh can also help a caller from the token file: such a caller has no `Pass`, the
-        // proof of its permissions, until this node has fetched the first user.
+        // A refresh can also help a caller that is defined in the token file instead of the user
+        // table. Its requests need a `Pass`, the proof of checked permissions, and this node has
+        // none until it has fetched the first user.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
         (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
     }
 
-    /// Refreshes the node's copy of the user table, and lets the guard decide again.
+    /// Refreshes the node's copy of the user table, and repeats the caller's access check.
     async fn refresh(&mut self) -> Result<(), CallError> {
         let options = (self.original_admission.unknown_login(), self.shared.client_timeout());
         Box::pin(confirm_users_patiently(self.shared, options, self.waits_for_leader)).await?;

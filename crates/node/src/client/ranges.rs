@@ -3,8 +3,8 @@
 //! A learner scans the range and sends it in *parts*: directly within a process, and over HTTP
 //! between processes. If that learner fails, another one continues at the same revision.
 //!
-//! Parts are passed on in chunks, so a reader holds little memory. Only readers that decode long
-//! values wait for each other.
+//! Parts are passed on in chunks, so a reader holds little memory. Only a reader that decodes a
+//! part with long values needs the shared memory budget, and may have to wait for it.
 
 use std::time::Duration;
 use std::vec;
@@ -34,8 +34,8 @@ use crate::audit;
 /// The longest error response of a learner that is read.
 const ERROR_BODY_BYTES_MAX: usize = 64 << 10;
 
-/// A part of up to this size is decoded without charging the memory budget. A part is only longer
-/// if it contains a long value.
+/// The largest part of a range response that is decoded without charging the memory budget. A part
+/// is only longer if it contains a long value.
 const UNBUDGETED_PART_BYTES_MAX: usize = 64 << 10;
 
 /// The result of a range read.
@@ -48,14 +48,18 @@ pub enum RangeRead {
     Parts(Box<Parts>),
 }
 
-/// The keys of a range, as [parts](paxosd_etcd::ranges).
+/// A range result that is read from a learner incrementally, as a sequence of
+/// [parts](paxosd_etcd::ranges).
 #[derive(Debug)]
 pub struct Parts {
     /// The revision, the number of keys and the size of the entire result.
     pub extent: Extent,
+    /// Tracks how much of the result has been read, so that another learner can continue from
+    /// there.
     cursor: Cursor,
     source: ChunkSource,
     client: KvClient,
+    /// The proof of the caller's permissions, which is sent again if another learner must continue.
     pass: Option<Pass>,
     /// How long the search for another learner may take, if the current one fails.
     failover_timeout: Duration,
@@ -92,7 +96,7 @@ impl Parts {
         Ok(Some(self.cursor.left_in_part()))
     }
 
-    /// Returns whether the last part has been begun.
+    /// Returns whether `begin` has already started the last part of the result.
     #[doc(hidden)]
     pub const fn has_begun_all(&self) -> bool {
         self.cursor.has_begun_all()
@@ -133,8 +137,9 @@ impl Parts {
         Ok(Some(hold(part.into(), permit)))
     }
 
-    /// Reads the length or the chunk that the cursor needs next, and switches to another learner on
-    /// failure. Returns the bytes that the caller has not seen yet, which may be none.
+    /// Reads the next length prefix or the next chunk, whichever the cursor needs, and switches to
+    /// another learner on failure. Returns the bytes that the caller has not seen yet, which may be
+    /// none.
     async fn read_next_length_or_chunk(&mut self) -> Result<Bytes, Aborted> {
         if let Need::Bytes(bytes_max) = self.cursor.need() {
             if let Some(chunk) = self.source.chunk(bytes_max).await {
@@ -307,8 +312,8 @@ impl KvClient {
             .await
             .map_err(|_| AttemptError::Failed)??;
         if response.status() == StatusCode::NOT_FOUND && skipped.is_none() {
-            // A learner of format 6 or older lacks this route. It can only send a complete result,
-            // of up to 64 MiB.
+            // A learner that supports only format version 6 or older lacks this route. It can only
+            // send a complete result, of up to 64 MiB.
             return as_whole_range(self.look_up_via_http(attempt, lookup, read).await);
         }
         if response.status() != StatusCode::OK {
@@ -331,7 +336,8 @@ impl KvClient {
     }
 }
 
-/// Decodes an encoded range lookup into the caller's pass and the range.
+/// Decodes an encoded range lookup. Returns its pass, which proves that the caller's permissions
+/// were checked, and its range.
 ///
 /// # Errors
 /// When `lookup` is malformed, or is not a range.

@@ -18,6 +18,7 @@ use super::search::learners_with_addresses;
 use crate::Shared;
 use crate::gateway::{self, Call, GatewayHandle};
 
+/// The JSON body of a learner's response to `GET /deliveries/{gateway}`.
 #[derive(Deserialize)]
 struct DeliveriesBody<'a> {
     learner_id: u64,
@@ -25,6 +26,7 @@ struct DeliveriesBody<'a> {
     deliveries: Vec<DeliveryBody<'a>>,
 }
 
+/// One delivered value in a learner's response to `GET /deliveries/{gateway}`.
 #[derive(Deserialize)]
 struct DeliveryBody<'a> {
     index: u64,
@@ -35,8 +37,8 @@ struct DeliveryBody<'a> {
     learned_at_ms: u64,
 }
 
-/// Asks the learners for this gateway's values from before its start, so that `/get-responses`
-/// still has them after a restart.
+/// Fetches from the learners the values that were written through this gateway before it started,
+/// so that `/get-responses` still returns them after a restart.
 pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandle) {
     for attempt in 0..60_u32 {
         // Query all learners and keep the most advanced result. Some may lag, but at least one has

@@ -20,16 +20,19 @@ use tracing::warn;
 use super::messages::{length_prefix, send_message};
 use super::{CallError, LocalLearner};
 
-/// A part ends with the entry that brings its keys and values to this many bytes.
+/// The target size of one part of a range response. A part ends with the entry that brings its keys
+/// and values to this many bytes.
 ///
 /// A client node resumes a range at another learner by counting parts, so all learners must split a
 /// range identically: see [`Scan::next_part`].
 const PART_TARGET_BYTES: usize = 32 << 10;
 
-/// How often a scan checks how much memory its copy of the store keeps.
+/// How often a scan checks how much outdated data its copy-on-write copy of the store keeps in
+/// memory.
 const PINNED_MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The response header in which a learner reports the total size of the parts.
+/// The response header in which a learner reports the total size of a range result, summed over all
+/// its parts.
 pub(super) const PARTS_BYTES_HEADER: HeaderName = HeaderName::from_static("paxos-parts-bytes");
 
 /// Receives the encoded parts of a scan, each as a list of chunks.
@@ -51,8 +54,8 @@ impl LocalLearner {
         self.serve_range_for((None, range), skipped, is_linearizable, timeout).await
     }
 
-    /// Like [`serve_range`](Self::serve_range), but the range comes with the caller's pass, which
-    /// the store verifies.
+    /// Like [`serve_range`](Self::serve_range), but the range comes with a pass: the proof that the
+    /// caller's permissions were checked. The store refuses the read if they were revoked since.
     #[doc(hidden)]
     pub async fn serve_range_for(
         &self,

@@ -17,21 +17,22 @@ use super::CallError;
 use crate::peers::learners::learners_in_read_order;
 use crate::{Break, Shared};
 
-/// A linearizable read that returns no values, because no list reaches that index. Its timeout is
-/// short, so that a learner names the missing acceptors before this node gives up.
+/// The request that tests whether a learner can reach a quorum. It is a linearizable read from an
+/// index too high to exist, so it returns no values. Its timeout is short, so that the learner
+/// reports the missing acceptors before this node gives up.
 const QUORUM_PROBE_PATH: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
 
 const ALL_LEARNERS_LAG_MESSAGE: &str =
     "no learner that answers has the writes that this node has confirmed";
 
-/// The outcome of one attempt: the learner's result with its revision, if it has one, or why there
-/// is no result.
+/// The outcome of one attempt to read from a learner: either the result and its revision (if it has
+/// one), or why there is no result.
 pub(super) type AttemptResult<T, R> = Result<(T, Option<Revision>), AttemptError<R>>;
 
 /// Why an attempt has produced no result.
 pub(super) enum AttemptError<R> {
-    /// The learner does not serve this read by this route. The value is its refusal, if it sent
-    /// one.
+    /// The learner does not serve this read over the chosen transport (link, in-process or HTTP).
+    /// The value is its refusal, if it sent one.
     Declined(Option<R>),
     /// The learner was slow, or has failed.
     Failed,
@@ -50,7 +51,7 @@ impl<R> From<ClientError> for AttemptError<R> {
 
 /// What is known when no learner has served the read.
 pub(super) struct SearchFailure<R> {
-    /// Why the search has ended early, if it has.
+    /// The error that ended the search for a learner early, if there was one.
     pub(super) error: Option<CallError>,
     /// The last refusal of a learner.
     pub(super) last_refusal: Option<R>,
@@ -60,8 +61,8 @@ pub(super) struct SearchFailure<R> {
     pub(super) slow_learner: Option<LearnerId>,
 }
 
-/// Calls `attempt` for each learner and route that the core's [`Search`] chooses, until the search
-/// accepts a result.
+/// Tries learners until one gives an acceptable result. The core's [`Search`] chooses each learner
+/// and how to reach it, and `attempt` performs the read.
 ///
 /// HTTP attempts run concurrently, so that a second learner can be tried while the first is slow.
 pub(super) async fn search_learners<T, R, F: Future<Output = AttemptResult<T, R>>>(

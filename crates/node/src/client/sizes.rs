@@ -15,24 +15,27 @@ const COMMAND_HEADER_BYTES_MAX: usize = 64;
 /// Bytes that a command needs for the length of each value.
 const VALUE_LENGTH_PREFIX_BYTES: usize = 4;
 
-/// The size limit for calls between nodes is never lower than this. These calls use HTTP, so they
-/// need not fit into a frame. Every gossip message and every watch request is shorter than this.
+/// The lowest size limit for HTTP calls between nodes, whatever the configured frame size. These
+/// calls need not fit into a frame. Every gossip message and every watch request is shorter than
+/// this.
 const NODE_CALL_LIMIT_MIN_BYTES: usize = 4 << 20;
 
-/// Returns the maximum body size of a call from another node. The limit for callers does not apply,
-/// because an encoded read can be longer than the request that it came from.
+/// Returns the maximum body size of an HTTP call from another node. The limit for external callers
+/// does not apply, because an encoded read can be longer than the request that it came from.
 #[must_use]
 pub fn node_call_bytes_max(config: &Config) -> usize {
     config.command_bytes_max().max(NODE_CALL_LIMIT_MIN_BYTES)
 }
 
-/// Checks that the command for these values fits into a message and a segment.
+/// Checks that the command for these values fits into a message between nodes, and into a journal
+/// segment.
 pub(super) fn check_values_size(config: &Config, values: &[Bytes]) -> Result<(), CallError> {
     let bytes: usize = values.iter().map(|value| VALUE_LENGTH_PREFIX_BYTES + value.len()).sum();
     check_size(COMMAND_HEADER_BYTES_MAX + bytes, config.command_bytes_max())
 }
 
-/// Checks that the command for this encoded key-value request fits into a message and a segment.
+/// Checks that the command for this encoded key-value request fits into a message between nodes,
+/// and into a journal segment.
 pub(super) fn check_change_size(config: &Config, request: &[u8]) -> Result<(), CallError> {
     check_size(COMMAND_HEADER_BYTES_MAX + request.len(), config.command_bytes_max())
 }

@@ -16,7 +16,7 @@ use super::{CallError, LocalLearner};
 use crate::clock::sleep_until_next_second;
 use crate::{Shared, send_reply};
 
-/// How long a learner may take for one lookup.
+/// How long a learner may take for one lookup of the user table.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before a call retries a failed lookup.
@@ -26,7 +26,7 @@ const USERS_UNCONFIRMED_MESSAGE: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
 
 /// Starts the task that fetches the user table until the node stops. Does nothing unless the node
-/// enforces users.
+/// was started with `api.users`.
 pub(crate) fn start_fetching_user_table(shared: &Arc<Shared>) {
     if !shared.access.obeys_users {
         return;
@@ -42,7 +42,8 @@ pub(crate) fn start_fetching_user_table(shared: &Arc<Shared>) {
 /// the call, and the current state of `login`.
 ///
 /// # Errors
-/// When that takes longer than `time_limit`, or fails on a node that is cut off.
+/// When that takes longer than `time_limit`, or fails on a node that has lost contact with the
+/// leader.
 pub async fn confirm_users(
     shared: &Shared,
     login: Option<TokenHash>,
@@ -58,8 +59,8 @@ pub async fn confirm_users(
     confirmed.ok_or_else(|| CallError::LookupFailed(Some(USERS_UNCONFIRMED_MESSAGE.to_owned())))
 }
 
-/// Like [`confirm_users`], but if `waits_for_leader` is set and this node was cut off from the
-/// leader only recently, retries once when the node reaches a leader again.
+/// Like [`confirm_users`], but can wait out a short outage. If `waits_for_leader` is set and this
+/// node has only just lost contact with the leader, the call retries once when contact returns.
 #[doc(hidden)]
 pub async fn confirm_users_patiently(
     shared: &Shared,
@@ -80,8 +81,8 @@ pub fn log_demands_users(shared: &Shared) -> bool {
 
 /// Fetches the user table once a second, and whenever a call waits for it.
 ///
-/// The periodic fetch closes a caller's streams about a second after its permissions are revoked.
-/// All nodes of a process fetch at the same moment, so they share one quorum round.
+/// Because of the periodic fetch, a caller's streams close about a second after its permissions are
+/// revoked. All nodes of a process fetch at the same moment, so their reads share one quorum check.
 async fn fetch_user_table_periodically(shared: &Arc<Shared>) {
     let user_table_lookups = &shared.access.user_table_lookups;
     let mut second = pin!(sleep_until_next_second());

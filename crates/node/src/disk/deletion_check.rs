@@ -1,5 +1,5 @@
 //! Detects that the segment files of a running node have been deleted. Writes to a deleted file
-//! still succeed, so otherwise only the next scrub would notice.
+//! still succeed, so otherwise only the next periodic check of all files would notice.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -31,8 +31,8 @@ impl DeletionCheck {
         }
     }
 
-    /// Returns whether segments seem to have been deleted since `before`. A repair can look the
-    /// same, which only costs one needless scrub.
+    /// Returns whether segments seem to have been deleted since `before`. A repair of the files can
+    /// cause a false alarm, which only costs one needless check of all files.
     pub(crate) fn has_lost_files_since(&self, before: &Self) -> bool {
         self.newest_segment < before.newest_segment
             || before.folder_identity.is_some() && self.folder_identity != before.folder_identity

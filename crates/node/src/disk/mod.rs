@@ -27,12 +27,13 @@ use super::Shared;
 /// How often the thread that owns the files checks its disk while there are no writes.
 pub(super) const IDLE_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The health of a node's files, and the trigger for a scrub.
+/// The health of a node's files, and the trigger for a scrub, which checks all files for damage.
 #[derive(Debug, Default)]
 pub struct Disk {
-    /// Locked only to read or change it, never across an await.
+    /// The health of the files. The lock is held only to read or change the report, never across an
+    /// await.
     report: Mutex<FileReport>,
-    /// Wakes the scrubber when a scrub is requested.
+    /// Wakes the task that checks the files for damage, when such a check is requested.
     scrub_requested: Notify,
 }
 
@@ -42,7 +43,8 @@ impl Disk {
         self.report.lock()
     }
 
-    /// Requests a scrub of all files that begins after this call, and runs at full speed.
+    /// Requests a scrub: a check of all files for damage. The check begins after this call, and
+    /// runs at full speed.
     pub fn scrub_now(&self) {
         let scrub = &mut self.report().scrub;
         scrub.wanted = scrub.begun + 1;
@@ -84,7 +86,7 @@ pub(super) fn retry_while_disk_full<T, E: std::error::Error + 'static>(
     }
 }
 
-/// Logs a description of damage, and adds it to the event ring.
+/// Logs a description of damage, and adds it to the node's ring buffer of recent events.
 pub(super) fn report_damage(shared: &Shared, text: String) {
     warn!("{text}");
     shared.ring.note("damaged", None, text);

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::IDLE_DISK_CHECK_INTERVAL;
 use crate::{Shared, send_reply};
 
-/// The time between two probes, and the time that one may take.
+/// The time between two test writes to the disk, and also the time that one such write may take.
 const PROBE_INTERVAL_AND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Probes the disk of the data directory `dir` forever, and reports each failure and recovery.
@@ -51,7 +51,8 @@ fn probe_disk_failure(dir: &Path) -> Option<String> {
     if rustix::fs::statvfs(dir).is_ok_and(|stats| stats.f_files > 0 && stats.f_favail == 0) {
         return Some("has no free inodes".to_owned());
     }
-    // Do not report a disk without free bytes here, because `space` reports that already.
+    // Do not report a disk without free bytes here, because the module `space` reports that
+    // already.
     let is_reported = is_full(&error) && paxosd_storage::free_bytes(dir) == 0;
     (!is_reported).then(|| format!("cannot store a file: {error}"))
 }

@@ -19,16 +19,18 @@ use tracing::warn;
 use super::{IDLE_DISK_CHECK_INTERVAL, report_damage, report_identity_file_repaired};
 use crate::Shared;
 
-/// The default of `journal.scrub_hours`.
+/// The default number of hours between two checks of all files for damage (`journal.scrub_hours`).
 const DEFAULT_SCRUB_INTERVAL_HOURS: u64 = 24;
 
-/// A background pass pauses after each file for this multiple of the time that the file took.
+/// Throttles a background check of all files: after each file, it pauses for this multiple of the
+/// time that the file took.
 const BACKGROUND_SCRUB_PAUSE_FACTOR: u32 = 9;
 
 /// The minimum pause between two checks of files in which a read has failed.
 const PAUSE_BETWEEN_SUSPECT_CHECKS: Duration = Duration::from_millis(100);
 
-/// A request from the scrubber to the thread that owns the files.
+/// A request from the scrubber, which checks files for damage, to the acceptor or learner thread
+/// that owns the files.
 #[derive(Debug)]
 pub(crate) enum ScrubRequest {
     /// Requests one check for each file that is currently in use.
@@ -38,9 +40,11 @@ pub(crate) enum ScrubRequest {
     Damage(FileId, oneshot::Sender<bool>),
 }
 
-/// The scrubber's handle to the thread that owns the files.
+/// The acceptor or learner thread that owns the files, as seen by the task that checks them for
+/// damage.
 pub(crate) trait FileOwner: Send + Sync + 'static {
-    /// Wakes the thread, so that it handles the scrubber's requests and checks its free space.
+    /// Wakes the thread, so that it handles the queued `ScrubRequest`s and checks its free disk
+    /// space.
     fn wake(&self);
 
     /// Returns whether the state in memory passes its consistency check. If not, the owner repairs
@@ -50,16 +54,19 @@ pub(crate) trait FileOwner: Send + Sync + 'static {
     }
 }
 
+/// The task that checks a node's files for damage.
 struct Scrubber<O, R> {
     shared: Arc<Shared>,
+    /// The acceptor or learner thread that owns the files, and repairs them.
     owner: O,
     scrub_requests: mpsc::Sender<ScrubRequest>,
     reader: Reader,
+    /// Checks the file `identity.json`, and rewrites it if it is damaged. Returns whether it was.
     repair_identity: R,
 }
 
-/// Starts the scrubber, which also wakes `owner` every second. Returns the queue of requests that
-/// `owner` must handle.
+/// Starts the scrubber, the task that checks the files for damage. It also wakes `owner` every
+/// second. Returns the queue of requests that `owner` must handle.
 pub(crate) fn start_scrubber(
     shared: &Arc<Shared>,
     directory: &Directory,
@@ -85,7 +92,8 @@ pub(crate) fn start_scrubber(
     inbox
 }
 
-// The methods that return an `Option` return `None` when the owner has stopped.
+// The methods that return an `Option` return `None` when the thread that owns the files has
+// stopped.
 impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static>
     Scrubber<O, R>
 {
@@ -106,7 +114,8 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         }
     }
 
-    /// Runs a pass whenever one is due or requested. `last` is when the previous pass began.
+    /// Checks all files for damage whenever that is due or requested. `last` is when the previous
+    /// check began.
     async fn scrub_when_due(&self, mut last: Option<Instant>) -> Option<()> {
         let mut config = self.shared.config_changes();
         let first = Instant::now() + IDLE_DISK_CHECK_INTERVAL;
@@ -127,8 +136,8 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         }
     }
 
-    /// Checks all files once. A background pass pauses between files, and is abandoned when a pass
-    /// is requested.
+    /// Checks all files once. A periodic check pauses between files, and is abandoned if a
+    /// full-speed check is requested meanwhile.
     async fn scrub_all_files(&self) -> Option<()> {
         let is_requested = self.with_report(|report| {
             report.begun += 1;
@@ -168,11 +177,11 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         Some(())
     }
 
-    /// Checks those of `files` that the owner still uses, and reports the damaged ones to it.
-    /// Returns whether any is damaged.
+    /// Checks `files` again, and reports the damaged ones to the thread that owns them. Returns
+    /// whether any is damaged.
     ///
-    /// The list of checks is fetched anew, because a file may have been deleted or rewritten since
-    /// it first failed.
+    /// Files that are no longer in use are skipped. The list of checks is fetched anew, because a
+    /// file may have been deleted or rewritten since it first failed.
     async fn confirm_damage(&self, files: &BTreeSet<FileId>) -> Option<bool> {
         let mut is_damaged = false;
         for check in self.ask_file_owner(ScrubRequest::Checks).await? {
@@ -210,7 +219,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         (!self.scrub_requests.is_closed()).then_some(found)
     }
 
-    /// Waits until a pass is requested that has not begun yet.
+    /// Waits until a check of all files has been requested, and has not begun yet.
     async fn until_scrub_requested(&self) {
         while self.with_report(|report| report.wanted <= report.begun) {
             self.shared.disk.scrub_requested.notified().await;
@@ -227,7 +236,8 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         result.await.ok()
     }
 
-    /// Adds `file` to the damaged files that the current pass reports, up to a maximum.
+    /// Adds `file` to the damaged files in the report of the current check, unless the report
+    /// already names the maximum number.
     fn record_damaged_file(&self, file: &impl ToString) {
         self.with_report(|report| {
             report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()));

@@ -18,6 +18,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct SpaceReporter {
     path: PathBuf,
+    /// How much space the disk had at the last measurement.
     space: Space,
     /// The size of the journal at the last measurement.
     used_bytes: u64,
@@ -34,8 +35,8 @@ impl SpaceReporter {
         matches!(self.space, Space::Short | Space::Exhausted)
     }
 
-    /// Measures the free bytes, lets `classify` turn them into a [`Space`], and reports that to the
-    /// proposers if it is not `Enough` or has just become so.
+    /// Measures the free bytes, and lets `classify` turn them into a [`Space`]. Reports the result
+    /// to the proposers while space is short, and once more when there is enough again.
     ///
     /// Skips the measurement if there was enough space a moment ago and `used_bytes` is unchanged.
     pub(crate) fn update(

@@ -14,18 +14,21 @@ use tokio::sync::oneshot;
 /// The maximum number of reads that may wait for replies. Further reads use HTTP.
 const WAITING_READS_MAX: usize = 8192;
 
-/// The maximum size of the reads in one message, which is half of the smallest allowed frame. A
-/// single read that is larger uses HTTP.
+/// The maximum total size of the reads in one message. It is half of the smallest frame size that
+/// can be configured. A single read that is larger uses HTTP.
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// An upper bound on the bytes that a read needs in a message, in addition to its lookup.
+/// An upper bound on the bytes that a read needs in a message, in addition to its encoded key
+/// lookup.
 const READ_OVERHEAD_BYTES: usize = 64;
 
-/// The reads that a gateway has sent over links, or will send after the current round of inputs.
+/// The reads that a gateway sends to learners over links: those that await a reply, and those that
+/// are not sent yet.
 #[derive(Debug)]
 pub(super) struct LinkReads {
     /// The number that was given to the most recent read.
     last_read_number: u64,
+    /// The learner and the reply channel of each unanswered read, by read number.
     awaiting_reply: BTreeMap<u64, (LearnerId, oneshot::Sender<Option<Bytes>>)>,
     unsent_reads: BTreeMap<LearnerId, Vec<ForwardedRead>>,
 }

@@ -37,7 +37,7 @@ use super::wakeups::{Wakeup, Wakeups};
 /// A request to the gateway's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Appends these values to the list.
+    /// Appends these values to the replicated list of values.
     Send {
         /// The values, each as JSON text.
         values: Vec<Bytes>,
@@ -62,10 +62,11 @@ pub enum Call {
     /// Sends a short read to this learner over its link. The reply is the body of a [`ReadPage`],
     /// or `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
-    /// Requests the outcome of this request. The reply is `Ok(None)` if the gateway does not
-    /// remember it.
+    /// Requests the outcome of the write with this id. The reply is `Ok(None)` if the gateway does
+    /// not remember the write.
     Request(CommandId, oneshot::Sender<Result<Option<WriteResult>, NeverSent>>),
-    /// Cancels a command of another session, so that its outcome becomes final.
+    /// Cancels a command of another gateway session, such as one from before a restart, so that its
+    /// outcome becomes final.
     Cancel {
         /// The command to cancel.
         target: CommandId,
@@ -80,12 +81,13 @@ pub enum Call {
     Restore(Vec<Response>),
     /// Requests the task's status.
     Status(oneshot::Sender<TaskStatus>),
-    /// A [`Call::Send`] or [`Call::Keys`], with the pass by which the learners verify the caller's
-    /// permissions.
+    /// A [`Call::Send`] or [`Call::Keys`] with a pass: the proof that this node has checked the
+    /// caller's permissions. Learners refuse the write if those permissions were revoked since.
     WithPass(Pass, Box<Call>),
 }
 
 impl Call {
+    /// Attaches `pass`, the proof that the caller's permissions were checked, if there is one.
     pub(super) fn with_pass(self, pass: Option<Pass>) -> Self {
         match pass {
             Some(pass) => Self::WithPass(pass, Box::new(self)),
@@ -131,7 +133,7 @@ pub struct Response {
     pub learned_at_ms: u64,
     /// When this gateway received the report, in milliseconds since 1970.
     pub received_at_ms: u64,
-    /// The value's index in the list.
+    /// The value's index in the replicated list of values.
     pub index: Index,
     /// The id of the request that wrote the value.
     pub request: CommandId,
@@ -140,9 +142,9 @@ pub struct Response {
 /// The state of the gateway's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskStatus {
-    /// The state of the protocol code.
+    /// The status of the core's `Gateway` state machine.
     pub gateway: GatewayStatus,
-    /// How many delivered values are kept.
+    /// How many recently written values the task keeps for `/get-responses`.
     pub responses: usize,
 }
 
@@ -171,8 +173,8 @@ const INPUTS_PER_TURN: usize = 1024;
 #[derive(Debug)]
 struct OpenRequest {
     waiter: Option<Waiter>,
-    /// The values of a write to the list, or the one encoded key-value request. Empty for a
-    /// cancellation.
+    /// The payload of the request: the values that it appends, or one encoded key-value request.
+    /// Empty for a cancellation.
     values: Vec<Bytes>,
     submitted_at: Instant,
 }
@@ -206,13 +208,15 @@ struct Task {
     /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
     /// an entry, while lookups are rare.
     recent_outcomes: VecDeque<(CommandId, WriteResult)>,
+    /// The newest values that were written through this gateway, for `/get-responses`.
     responses: Responses,
     /// The request id that was issued last.
     last_issued_id: Option<CommandId>,
     /// The learner whose message is being handled.
     reporting_learner: Option<LearnerId>,
+    /// The reads that are sent to learners over links.
     link_reads: LinkReads,
-    /// The messages to send after the current round of inputs.
+    /// The messages to send once the current batch of inputs has been handled.
     outgoing_messages: Vec<Outbound>,
     /// Whether the gateway is cut off from the leader, as last published to the rest of the node.
     published_cut_off: Break,
@@ -319,7 +323,7 @@ impl Task {
         if self.shared.me.role == paxosd_core::types::Role::Proposer {
             let me = paxosd_core::types::ProposerId(self.shared.me.id);
             proposers.insert(me);
-            // A proposer reaches itself without a link.
+            // A proposer needs no link to reach itself, so report that link as always up.
             let up = gateway::Input::LinkUp(self.shared.me.id);
             self.gateway.step(self.shared.clock.now(), up, &mut self.pending_effects);
         }
@@ -370,8 +374,8 @@ impl Task {
         }
     }
 
-    /// Handles a `ReadPage` from a learner. It is either the reply to a read, or announces the
-    /// current term, which etcd's API reports.
+    /// Handles a `ReadPage` from a learner. The page is either the reply to a read, or an
+    /// announcement of the current term, which etcd's API reports in place of a Raft term.
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
         let Some(term) = KnownTerms::announced(&page) else { return self.link_reads.on_page(page) };
         let serves_reads = preferred_learner(&self.shared) == Some(LearnerId(learner));
@@ -385,8 +389,8 @@ impl Task {
                 let write = Operation::Write { key, values: values.clone() }.with_pass(pass);
                 match self.submit(now, write, memory_bytes_of(&values), timeout) {
                     Ok(id) => {
-                        // While the gateway refuses writes, let even a caller without `wait`
-                        // receive the refusal.
+                        // If the gateway currently refuses writes, keep the reply channel even
+                        // without `wait`, so that the caller receives the refusal.
                         let waiter = if wait || self.gateway.refuses_writes() {
                             Some(Waiter::Write(reply))
                         } else {
@@ -461,10 +465,11 @@ impl Task {
         }
     }
 
-    /// Passes `operation` to the core, unless its `bytes` would exceed the memory limit.
+    /// Passes `operation` to the core's `Gateway`, unless its `bytes` would exceed the memory limit
+    /// for open requests.
     ///
-    /// The limit does not apply to the only open request, to a lease renewal, or while the gateway
-    /// refuses writes anyway.
+    /// The limit is not enforced if no other request is open, if the operation renews a lease, or
+    /// while the gateway refuses writes anyway.
     fn submit(
         &mut self,
         now: Instant,
@@ -501,8 +506,9 @@ impl Task {
                 waiter.reply(id, result.clone());
                 self.shared.metrics.commit(now.since(open.submitted_at), result.outcome);
             }
-            // An unknown outcome may be corrected later, so the values are kept until then. A
-            // cancellation has no values, and its outcome is never corrected.
+            // Keep the request open if its outcome is unknown, because the real outcome may still
+            // arrive and its values are needed then. The exception is a cancellation, which has no
+            // values and gets no later outcome.
             if (result.outcome != Outcome::Unknown || open.values.is_empty())
                 && let Some(open) = self.open_requests.remove(&id)
             {

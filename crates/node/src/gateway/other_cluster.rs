@@ -8,7 +8,8 @@ use paxosd_core::types::{EpochId, Role};
 use super::Task;
 
 impl Task {
-    /// Returns whether to handle a `message` that was sent in `epoch`.
+    /// Returns whether to handle `message`. The sender's `epoch` shows whether it comes from
+    /// another cluster.
     ///
     /// Read replies from another cluster are kept but emptied, so that the reader tries another
     /// learner at once.
@@ -43,8 +44,8 @@ impl Task {
                     self.shared.cluster.set_epoch(epoch.founded);
                 }
             }
-            // Notices and refusals refer to this gateway's command ids, which no other cluster
-            // knows.
+            // These messages need no check. They refer to this gateway's command ids, which no
+            // other cluster knows.
             ToGateway::Notices { .. }
             | ToGateway::Refused { .. }
             | ToGateway::Abandoned { .. }

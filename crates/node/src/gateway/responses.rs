@@ -14,8 +14,9 @@ use super::Response;
 /// applies the same limit when it restores the values after a restart.
 const KEPT_VALUE_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the index of the first value that a command has appended, and these values. `sent`
-/// contains either the values of a write to the list, or one encoded key-value request.
+/// Returns the values that a command has appended to the list of values, with the index of the
+/// first one. `sent` is the command's payload: either the values themselves, or one encoded
+/// key-value request.
 pub(super) fn appended_values(
     result: &WriteResult,
     sent: Vec<Bytes>,

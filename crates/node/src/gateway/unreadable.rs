@@ -20,8 +20,8 @@ impl Task {
     }
 }
 
-/// If `outbound` submits commands that the proposer is too old to decode, returns a refusal to
-/// handle in place of the proposer's reply. Otherwise the link would silently drop the message, and
+/// If `outbound` submits commands that the proposer is too old to decode, returns a refusal that
+/// stands in for the proposer's reply. Without it, the link would silently drop the message, and
 /// the callers would wait until their timeout.
 fn refusal_if_proposer_too_old(
     outbound: &Outbound,

@@ -1,5 +1,6 @@
-//! The channel from a client node to a learner's hub: a queue within one process, or a connection
-//! between two. A channel closes instead of losing a message.
+//! The channel from a client node to a learner's hub, the part of a learner that serves watches.
+//! The channel is a queue within one process, or a connection between two processes. It closes
+//! instead of losing a message.
 
 use std::mem;
 
@@ -15,23 +16,24 @@ use tracing::debug;
 use super::{KvClient, supports_watch_hub, without_hub};
 use crate::learner::{Call, HubChannel, LearnerHandle, QUEUED_HUB_BATCHES_MAX};
 
-/// A report from a channel to the watch task.
+/// An event that a channel to a learner reports to the watch task.
 #[derive(Debug)]
 pub(super) enum ChannelEvent {
     Messages(ChannelId, Vec<FromHub>),
     Closed(ChannelId),
 }
 
-/// The watch task's end of a channel. Dropping it closes the channel.
+/// The watch task's end of its channel to a learner. Dropping it closes the channel.
 #[derive(Debug)]
 pub(super) struct Channel {
+    /// The queue of message batches for the learner's watch service (its hub).
     to_hub: mpsc::Sender<Vec<ToHub>>,
     /// The messages that were pushed since the last flush.
     unsent_messages: Vec<ToHub>,
     _forwarding_task: AbortOnDropHandle<()>,
 }
 
-/// Sends the hub's messages from a channel to the watch task.
+/// Passes the messages that a learner sends over one channel to the watch task.
 #[derive(Debug)]
 pub(super) struct WatchTaskSender {
     id: ChannelId,
@@ -39,7 +41,8 @@ pub(super) struct WatchTaskSender {
 }
 
 impl Channel {
-    /// Starts connecting to the hub of `learner`. Messages can be queued at once.
+    /// Starts connecting to the watch service (the hub) of `learner`. Messages can be queued at
+    /// once.
     pub(super) fn open(
         kv: &KvClient,
         id: ChannelId,
@@ -132,8 +135,8 @@ async fn forward_over_connection(
 ) -> anyhow::Result<()> {
     let inbound = async {
         loop {
-            // No limit is needed here: the credit that this node has granted limits the frames'
-            // length.
+            // No limit on the frame length is needed here, because flow control limits how much the
+            // learner may send.
             let frames = reader.next(usize::MAX).await?;
             to_task
                 .send(frames.into_iter().map(decode_hub_message).collect::<Result<_, _>>()?)

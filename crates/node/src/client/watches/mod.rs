@@ -43,11 +43,11 @@ const REQUESTS_PER_TURN: usize = 1024;
 /// permits are held until these requests are handled.
 const REQUESTS_WAITING_MAX: usize = 1 << 20;
 
-/// The maximum number of message batches from hubs that may wait for the task.
+/// The maximum number of message batches from learners that may wait for the watch task.
 const QUEUED_CHANNEL_EVENTS_MAX: usize = 64;
 
-/// A stream that requires a leader is closed when no learner has served for this many election
-/// timeouts.
+/// A watch stream that requires a leader is closed when no learner has served it for this many
+/// election timeouts.
 const ELECTION_TIMEOUTS_BEFORE_NO_LEADER: u32 = 3;
 
 /// A handle to the task that serves a client node's watches. It also tracks the highest revision
@@ -64,7 +64,7 @@ struct FeedState {
     highest_returned_revision: AtomicU64,
 }
 
-/// A request from a stream to the task.
+/// A request from a caller's watch stream to the watch task.
 #[derive(Debug)]
 enum Request {
     Open {
@@ -103,11 +103,15 @@ impl Feed {
     }
 }
 
+/// The task that serves all watches of a client node.
 struct WatchTask {
     kv: KvClient,
+    /// The core's state machine, which makes all decisions about the watches.
     client: Client,
     pending_effects: Vec<Effect>,
+    /// The queue of undelivered notifications for each watch stream.
     notice_queues: BTreeMap<StreamId, Arc<NoticeQueue>>,
+    /// The open channels to learners.
     channels: BTreeMap<ChannelId, Channel>,
     channel_events: mpsc::Sender<ChannelEvent>,
 }
@@ -186,7 +190,8 @@ impl WatchTask {
     /// Runs the client's timers, and carries out its effects. Closes any channel whose queue is
     /// full, because a channel must not lose a message.
     fn run_timers_and_effects(&mut self, now: Instant) {
-        // The client chooses a hub only in `tick`, so it needs the list of learners only here.
+        // The state machine chooses a learner only in `tick`, so it needs the list of learners only
+        // here.
         if self.client.deadline().is_some_and(|deadline| deadline <= now) {
             let learners = Input::Learners(learners_by_preference(&self.kv.shared));
             self.client.step(now, learners, &mut self.pending_effects);
@@ -242,8 +247,9 @@ fn client_settings(shared: &Shared) -> Settings {
     }
 }
 
-/// Returns the learners in the order in which to try them: reachable ones first, among those the
-/// ones with a hub first, and otherwise as for reads.
+/// Returns the learners in the order in which to try them for watches. Reachable learners come
+/// first. Within each group, those that can serve watches themselves precede older releases. Ties
+/// keep the order for reads.
 fn learners_by_preference(shared: &Shared) -> Vec<LearnerId> {
     let mut learners: Vec<_> =
         learners_with_addresses(shared).into_iter().map(|(id, _)| id).collect();
@@ -253,6 +259,7 @@ fn learners_by_preference(shared: &Shared) -> Vec<LearnerId> {
     learners
 }
 
+/// Returns whether `learner` is new enough to have a hub, the component that serves watches.
 fn supports_watch_hub(shared: &Shared, learner: LearnerId) -> bool {
     !shared.peers.is_too_old(learner.node(), || FormatVersion::HUBS)
 }

@@ -7,8 +7,8 @@ use paxosd_core::types::locks::Mutex;
 use paxosd_http::QuotaOwner;
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
-/// A caller may hold at most this many bytes for each byte that remains free. So it can take at
-/// most eight ninths of what the other callers have left.
+/// Limits one caller's share of the budget: the caller may hold at most this multiple of the bytes
+/// that remain free. So it can take at most eight ninths of what the other callers have left.
 const HELD_BYTES_PER_FREE_BYTE_MAX: usize = 8;
 
 /// How many bytes of a budget each caller holds.
@@ -27,7 +27,7 @@ pub(super) struct Share {
 }
 
 impl Shares {
-    /// The shares of [`Budgets::watches`].
+    /// Returns the per-caller accounting for the memory budget [`Budgets::watches`].
     pub(crate) fn of_watches() -> &'static Self {
         static SHARES: LazyLock<Shares> =
             LazyLock::new(|| Shares::new(&Budgets::of_process().watches));

@@ -1,4 +1,4 @@
-//! One caller's stream of watches: its requests to the watch task, and its queue of notices.
+//! One caller's stream of watches: its requests to the watch task, and its queue of notifications.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -21,12 +21,15 @@ use super::{KvClient, Request};
 use crate::audit::Origin;
 use crate::client::CallError;
 
-/// The memory that a stream and a watch are charged in [`Shares`], in addition to the watched keys.
+/// The bytes that each watch stream is charged to its caller's share of the watch memory
+/// ([`Shares`]).
 const STREAM_OVERHEAD_BYTES: usize = 1024;
+/// The bytes that each watch is charged to its caller, in addition to the watched keys.
 const WATCH_OVERHEAD_BYTES: usize = 256;
 
-/// A batch of notices ends once it has this many bytes of events, or this many notices.
+/// A batch of watch notifications ends once it has this many bytes of events.
 const BATCH_TARGET_BYTES: u64 = 64 << 10;
+/// The maximum number of watch notifications in one batch.
 const BATCH_NOTICES_MAX: usize = 512;
 
 /// The watches of one caller. Dropping the stream cancels them.
@@ -35,34 +38,39 @@ pub struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
     queue: Arc<NoticeQueue>,
+    /// The caller to which the memory of this stream and its watches is charged.
     holder: QuotaOwner,
     /// The memory permit of each watch, by watch number. It is held until the caller takes the
     /// watch's last notice.
     watch_permits: BTreeMap<u64, Share>,
     last_watch_number: u64,
+    /// The memory permit for the stream itself. It is `None` only while the stream is dropped.
     permit: Option<Share>,
 }
 
-/// The next notices of a stream.
+/// The next notifications of a watch stream.
 #[derive(Debug)]
 pub struct Batch {
     /// The notices, of which there is at least one.
     pub notices: Vec<Notice>,
-    /// Keep the receipt until the notices have been sent to the caller. Dropping it returns their
-    /// credit, so that the stream receives more events.
+    /// A flow-control guard: keep it until the notices have been sent to the caller. Dropping it
+    /// marks them as read, so that the stream receives more events.
     pub receipt: Receipt,
 }
 
-/// On drop, tells the watch task that the caller has read a [`Batch`].
+/// A flow-control guard for a [`Batch`]. Dropping it tells the watch task that the caller has read
+/// the batch.
 #[derive(Debug)]
 pub struct Receipt {
     requests: mpsc::Sender<Request>,
     stream: StreamId,
     queue: Arc<NoticeQueue>,
+    /// The size of the batch's events.
     bytes: u64,
 }
 
-/// The notices that wait for a caller. The stream's credit limits the size of the queued events.
+/// The notifications that wait for the caller of one watch stream. Flow control limits the total
+/// size of the queued events.
 #[derive(Debug, Default)]
 pub(super) struct NoticeQueue {
     /// Locked only to add or take notices.
@@ -90,12 +98,13 @@ pub struct Revisions {
     next_revision: Revision,
     stream: Option<WatchStream>,
     unread_notices: VecDeque<Notice>,
+    /// The flow-control guard for `unread_notices`. It is dropped once all of them have been read.
     receipt: Option<Receipt>,
 }
 
 impl KvClient {
-    /// Opens a stream that has no watches yet. With `needs_leader`, the stream is closed when no
-    /// learner serves.
+    /// Opens a watch stream that has no watches yet. With `needs_leader`, the stream is closed when
+    /// no learner can serve it.
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
@@ -118,8 +127,8 @@ impl KvClient {
         Ok(stream)
     }
 
-    /// Returns an iterator-like watch over the revisions, from `from` on, in which `watch` has
-    /// events.
+    /// Returns a reader for the events of `watch`, which yields them one revision at a time,
+    /// starting at the revision `from`.
     #[doc(hidden)]
     pub fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
         Revisions {
@@ -137,7 +146,7 @@ impl WatchStream {
     /// Creates a watch, and returns its number within this stream.
     ///
     /// Without `from`, the watch begins after every change that was confirmed before the call. If
-    /// `quiet` passes without an event, the watch gets a [`Notice::Quiet`].
+    /// the duration `quiet` elapses without an event, the watch gets a [`Notice::Quiet`].
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
@@ -235,7 +244,8 @@ impl Drop for Receipt {
 impl NoticeQueue {
     pub(super) fn push(&self, notice: Notice) {
         let mut state = self.state.lock();
-        // Flow control does not limit `Quiet` notices, so drop them when the caller is not reading.
+        // `Quiet` notices only say that a watch had no events. Flow control does not limit them, so
+        // drop them when the caller is not reading.
         if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watch_count {
             return;
         }

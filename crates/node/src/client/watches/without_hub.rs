@@ -1,4 +1,5 @@
-//! Emulates the hub for an older learner that has none, during an upgrade.
+//! Emulates the hub, the part of a learner that serves watches, for an older learner that has none.
+//! This is needed during an upgrade.
 //!
 //! Such a learner streams the events of one watch over HTTP. So the client node watches all keys
 //! there, keeps the newest changes in a [`Mirror`], and runs a hub of its own on that mirror. For a
@@ -28,31 +29,37 @@ use super::channel::WatchTaskSender;
 use crate::client::learners::post_request;
 use crate::client::messages::{LEARNER_SILENCE_TIMEOUT, MessageReader, STREAM_DURATION_MAX};
 
-/// The hub's only channel.
+/// The id of the only channel of the emulated watch service, whose only client is this node.
 const ONLY_CHANNEL: ChannelId = ChannelId(0);
 
-/// An optional future that runs concurrently with the hub's loop.
+/// A background operation that the emulation's main loop polls, or `None` while it is not running.
 type OptionalFuture<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
 
-/// The emulated hub, with the mirror that it reads.
+/// Serves watches on the client node, from a local copy of recent changes, in place of an older
+/// learner that cannot.
 struct EmulatedHub {
+    /// The core's state machine that matches changes against watches.
     hub: Hub,
+    /// The local copy of the learner's most recent changes.
     mirror: Mirror,
+    /// The effects that `hub` has produced, and that have not been carried out yet.
     out: Vec<Effect>,
-    /// The held-back messages of the streams that wait for earlier changes to be fetched.
+    /// The messages of each watch stream that must wait until older changes have been fetched from
+    /// the learner.
     held_back_messages: BTreeMap<StreamId, Vec<ToHub>>,
-    /// Whether the last fetch found earlier changes compacted, or too large for the mirror.
+    /// Whether the last fetch of older changes found them compacted, or too large for `mirror`.
     /// Fetching again would then be pointless.
     is_backfill_exhausted: bool,
-    /// The revision that the hub's check of being up to date has read from a quorum. The check is
-    /// complete once the mirror has reached this revision.
+    /// The newest revision according to a quorum read, which `hub` requested to check that it is up
+    /// to date. The check succeeds once `mirror` has reached this revision.
     revision_to_confirm: Option<Revision>,
 }
 
 /// A stream of the changes of all keys at one learner.
 struct ChangeStream(MessageReader);
 
-/// Serves the channel until the learner's stream ends.
+/// Serves the watch `requests` from the changes of the older learner at `address`, until that
+/// learner's stream of changes ends.
 pub(super) async fn forward_messages(
     kv: &KvClient,
     address: &Address,
@@ -103,7 +110,7 @@ pub(super) async fn forward_messages(
 }
 
 impl EmulatedHub {
-    /// Creates a hub whose mirror begins after `revision`.
+    /// Creates the emulation, with a local copy of changes that begins after `revision`.
     fn after(revision: Revision) -> Self {
         let mut hub = Hub::new(Settings::new(encoded_len));
         let mut out = Vec::new();
@@ -140,7 +147,8 @@ impl EmulatedHub {
         }
     }
 
-    /// Returns the earliest revision that a held-back watch needs and the mirror does not have.
+    /// Returns the earliest revision that a waiting watch needs, and that the local copy of changes
+    /// does not have.
     fn earliest_missing_revision(&self) -> Option<Revision> {
         self.held_back_messages
             .values()
@@ -149,14 +157,15 @@ impl EmulatedHub {
             .min()
     }
 
-    /// If `message` creates a watch that begins before the mirror, returns its start revision.
+    /// If `message` creates a watch that begins before the oldest locally copied change, returns
+    /// the watch's start revision.
     fn start_before_mirror(&self, message: &ToHub) -> Option<Revision> {
         let ToHub::Create { from, .. } = message else { return None };
         from.filter(|from| *from < self.mirror.compacted() && !self.is_backfill_exhausted)
     }
 
-    /// Prepends the fetched changes to the mirror, and retries the held-back messages. The fetch
-    /// was meant to begin at `wanted`, but `earlier` may begin later.
+    /// Prepends the fetched older changes to the local copy, and retries the messages that waited
+    /// for them. The fetch was meant to begin at `wanted`, but `earlier` may begin later.
     fn on_backfill_fetched(&mut self, wanted: Revision, earlier: Mirror) {
         self.mirror.prepend(earlier);
         self.is_backfill_exhausted = self.mirror.compacted() > wanted;
@@ -165,7 +174,8 @@ impl EmulatedHub {
         }
     }
 
-    /// Runs the hub. Returns its messages for the client, and whether it requests a quorum round.
+    /// Advances the watch state machine. Returns its messages for the watch task, and whether it
+    /// needs a quorum read to confirm that it is up to date.
     fn run_hub(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
         if self.revision_to_confirm.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
             self.hub.step(Input::Confirmed, &mut self.out);
@@ -258,6 +268,7 @@ async fn await_if_running<T>(job: &mut OptionalFuture<'_, T>) -> T {
     result
 }
 
+/// Creates an empty local copy of changes that begins after `revision`.
 fn mirror_after(revision: Revision) -> Mirror {
     Mirror::after(revision, Budgets::of_process().mirrored_events.bytes_max())
 }
