@@ -24,10 +24,11 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How long either side waits for the other.
+/// The timeout for both ends of the Unix socket: the node, and the command that queries it.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The data directory of an installed machine. Its owner is the user that runs the nodes.
+/// The data directory of a system-wide installation of paxosd. The user that owns it runs the
+/// nodes.
 const INSTALLED_DATA_DIR: &str = "/var/lib/paxosd";
 
 /// The configuration of a running node.
@@ -67,7 +68,7 @@ pub(super) async fn serve(
             let refusal = refusal.borrow().clone();
             let ports = Some((me.name.clone(), me.api_port, me.monitor_port));
             let json = serde_json::to_vec(&LastGood { text, refusal, ports })?;
-            // Ignore a failed write, because the command reports its own error.
+            // Ignore a failed write, because the command at the other end reports its own error.
             drop(timeout(SOCKET_TIMEOUT, stream.write_all(&json)).await);
         }
     }

@@ -15,14 +15,15 @@ use tracing::warn;
 
 use super::Shared;
 
-/// How long the ports wait for the response to the call that removed this machine, before they
-/// disconnect the callers.
+/// When a request has removed this machine from the cluster, the machine disconnects its callers.
+/// It first waits at most this long for the response to that request to be sent.
 const MEMBER_CALL_RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The event kind under which membership changes of this machine are logged.
 const EVENT_KIND: &str = "machines";
 
-/// A machine's [`Life`], shared by its nodes and ports.
+/// Tracks whether a machine is still a member of its cluster. The machine's nodes and ports share
+/// this [`Life`].
 #[derive(Debug, Clone, Default)]
 pub struct SharedLife {
     life: watch::Sender<Life>,
@@ -51,8 +52,8 @@ impl SharedLife {
         self.get().refusal()
     }
 
-    /// Waits until the machine's reason for refusing callers differs from `known`. Then waits until
-    /// the call that changed the members, if any, has sent its response.
+    /// Waits until the machine's reason for refusing callers differs from `known`. If a request to
+    /// change the members is still running, also waits until that request has sent its response.
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);
@@ -67,8 +68,9 @@ impl SharedLife {
 }
 
 impl Shared {
-    /// Applies `change` to the [`Life`] of this node's machine, and logs if the machine begins or
-    /// ceases to refuse callers. Does nothing for a node with ports of its own.
+    /// Applies `change` to the membership state ([`Life`]) of this node's machine, and logs if the
+    /// machine begins or ceases to refuse callers. Does nothing for a node that has its own ports,
+    /// and does not share those of a machine.
     pub(super) fn update_membership_state(&self, change: impl FnOnce(&mut Life, &Machine)) {
         let config = self.config();
         let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {

@@ -16,7 +16,9 @@ pub struct Ports(Mutex<Vec<OpenPort>>);
 
 #[derive(Debug)]
 struct OpenPort {
+    /// The TCP port number.
     number: u16,
+    /// Tracks the port's open connections.
     slots: ConnectionSlots,
     connections_max: Arc<AtomicUsize>,
 }

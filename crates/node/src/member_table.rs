@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use super::Shared;
 
-/// A machine's local member table. It is `None` until the first member call has created the
-/// cluster's table of machines.
+/// A machine's local copy of the cluster's table of machines. It is `None` until the first request
+/// that changes the members has created that table.
 pub(crate) type SharedMemberTable = watch::Sender<Option<LocalMemberTable>>;
 
 /// Reads the local member table of `machine` from disk, and applies any edits that were made to the
@@ -41,8 +41,9 @@ pub fn applied(file: &Config, member_table: Option<&LocalMemberTable>) -> Config
         .map_or_else(|| file.clone(), |table| file.with_machines(&table.machines()))
 }
 
-/// Records the machines that `file` lists in `member_table`, as the operator's edits. Skips the
-/// file of `paxosd etcd`, which is generated from the table and so contains no edits.
+/// Compares the machines in the configuration `file` with `member_table`, and records the
+/// differences there as the operator's edits. Skips the file of `paxosd etcd`, which is generated
+/// from the table and so contains no edits.
 fn record_file_edits(member_table: &mut LocalMemberTable, file: &Config) {
     let is_ours = file.cluster.name == member_table.epoch().cluster && !file.is_from_flags();
     if let Some(lines) = file.lines().filter(|_| is_ours) {
@@ -57,8 +58,8 @@ impl Shared {
         self.member_table.borrow().clone()
     }
 
-    /// Returns whether the current epoch with a table of machines was begun by the leader with
-    /// `ballot`, or by a later leader.
+    /// Returns whether the cluster has a table of machines, and its current epoch was begun by a
+    /// leader with `ballot` or a higher ballot.
     pub(super) fn is_table_epoch_begun_since(&self, ballot: Ballot) -> bool {
         self.member_table
             .borrow()
@@ -83,22 +84,24 @@ impl Shared {
             Some(member_table) if member_table.epoch().id().shares_cluster(&epoch.id()) => {
                 member_table.on_epoch(epoch);
             }
-            // There is no table yet, or it belongs to the cluster from before a restore. Begin
-            // again from the configuration file.
+            // There is no table of machines yet, or it belongs to the cluster from before a
+            // restore. Build a new one from `epoch` and the configuration file.
             Some(_) | None => *member_table = first(),
         });
         self.update_membership_state(|life, own| life.on_epoch(own, epoch));
     }
 
-    /// Returns the local member table as it will be if the node accepts `file`.
+    /// Returns a copy of this machine's table of machines with the edits in the configuration
+    /// `file` recorded. Does not change the table in use.
     pub(super) fn member_table_after_edits(&self, file: &Config) -> Option<LocalMemberTable> {
         let mut member_table = self.member_table()?;
         record_file_edits(&mut member_table, file);
         Some(member_table)
     }
 
-    /// Records a changed configuration file in the local member table. Only the machine's proposer
-    /// does so, because several nodes could record the file's versions out of order.
+    /// Records the edits in a changed configuration file in this machine's table of machines. Only
+    /// the machine's proposer does so, because several nodes could record the file's versions out
+    /// of order.
     pub(super) fn record_file_edits(&self, file: &Config) {
         if self.me.role == Role::Proposer {
             self.change_member_table(|member_table| {

@@ -38,7 +38,7 @@ impl KnownNames {
     }
 
     /// Returns the display name of `node`. Falls back to its role and id if no name is known, or if
-    /// a configured node now has that name.
+    /// the configuration now gives its old name to another node.
     pub(super) fn display_name(
         &self,
         config: &Config,

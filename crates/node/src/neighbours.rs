@@ -32,6 +32,7 @@ pub struct Neighbours {
     nodes: BTreeSet<NodeId>,
     /// The nodes that can receive messages. The lock is never held while waiting.
     started_nodes: RwLock<BTreeMap<NodeId, Neighbour>>,
+    /// The learner of this process that started first.
     learner: OnceLock<(LearnerId, LearnerHandle)>,
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
@@ -43,7 +44,9 @@ pub struct Neighbours {
     gossip_handles: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// The local member table and the membership state of each machine, by machine number.
     machine_states: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
+    /// The connections to other processes. The links of all nodes of this process share them.
     pub(super) trunks: Arc<Trunks>,
+    /// The gossip connections, which all nodes of this process share.
     pub(super) gossip_pool: SharedPool,
     /// The configuration file's text, read once for all nodes of the process.
     pub(super) config_file_text: Polled<FileText>,
@@ -51,6 +54,7 @@ pub struct Neighbours {
     pub(super) memory_limit_bytes: Polled<u64>,
 }
 
+/// The channels of a started node of this process.
 #[derive(Debug, Clone)]
 struct Neighbour {
     inboxes: Arc<Inboxes>,
@@ -78,16 +82,17 @@ impl Neighbours {
         }
     }
 
-    /// Returns whether, within the last `time`, a different cluster with the same name has
-    /// contacted a node of this process as if that node were its member. See
+    /// Returns whether, within the last `time`, another cluster with the same name has treated a
+    /// node of this process as one of its members. See
     /// [`ClusterId::was_called_by_same_name_cluster`].
     pub(super) fn was_called_by_same_name_cluster(&self, time: std::time::Duration) -> bool {
         let mut started = self.gossip_handles.values().filter_map(OnceLock::get);
         started.any(|(_, cluster)| cluster.was_called_by_same_name_cluster(time))
     }
 
-    /// Returns the local member table and the membership state that the nodes on the machine of
-    /// `node` share. The first call for a machine reads the table from disk.
+    /// Returns the state that the nodes on the machine of `node` share: their copy of the table of
+    /// machines, and whether the machine is still a member. The first call for a machine reads the
+    /// table from disk.
     pub(super) fn shared_machine_state(
         &self,
         config: &Config,
@@ -152,7 +157,7 @@ impl Neighbours {
     }
 
     /// Lets `node` receive messages from now on. Sends a link-up event in both directions between
-    /// `node` and each neighbour that started earlier.
+    /// `node` and each node of this process that started earlier.
     pub async fn start(
         &self,
         node: NodeId,

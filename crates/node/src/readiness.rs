@@ -19,25 +19,26 @@ use super::learner::Call;
 use super::neighbours::Neighbours;
 use super::{Roles, Shared};
 
-/// How long the read of a probe may take.
+/// The timeout for the linearizable read that a health check performs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause between two probes at the start.
+/// The pause between two checks while the node waits to become ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The health failure of a machine that has formed a second cluster by mistake.
+/// The health check's message for a machine that has formed a second cluster by mistake.
 pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
 
-/// The health failure of a node that runs, but that the leader does not reach directly.
+/// The health check's message for a running node that the leader does not reach directly.
 const NO_DIRECT_LEADER_FAULT: &str =
     "no leader reaches this node directly; check its address and the network";
 
-/// The longest time after a start for which stale reads wait for a quorum.
+/// After the node starts, stale reads are held back until one linearizable read succeeds, but for
+/// at most this long.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After a member of another cluster with the same name has called this machine, the machine is
-/// suspected for this long of having formed a second cluster. Members retry a missing member within
-/// a few seconds.
+/// How long this machine suspects that it has formed a second cluster by mistake, after a member of
+/// another cluster with the same name has contacted it. The members of that cluster retry within a
+/// few seconds, so the suspicion lasts while they run.
 const SECOND_CLUSTER_SUSPICION_TIME: Duration = Duration::from_secs(15);
 
 /// A health check that passes only if this machine is part of a working quorum.
@@ -48,7 +49,8 @@ pub struct QuorumProbe {
 }
 
 impl QuorumProbe {
-    /// Creates the probe. Returns `None` unless this is a client node with `etcd.quorum_health`.
+    /// Creates the health check. Returns `None` unless this is a client node with the setting
+    /// `etcd.quorum_health`.
     pub fn of(shared: &Arc<Shared>, roles: &Roles) -> Option<Self> {
         let is_wanted = shared.config().etcd.quorum_health && shared.me.role == Role::Client;
         let gateway = roles.gateway.clone().filter(|_| is_wanted)?;
@@ -154,7 +156,8 @@ fn acceptor_or_learner_fault(shared: &Shared) -> Option<&'static str> {
     }
 }
 
-/// Returns whether this machine has formed a cluster by itself, while its real cluster is running.
+/// Returns whether this machine has formed a new cluster by itself, although the cluster that it
+/// belongs to is still running.
 ///
 /// That happens when the first member of a cluster that has since grown loses its disk, and
 /// restarts with its original flags. Unauthenticated calls can also make the result true, so only
@@ -166,8 +169,8 @@ pub fn is_second_cluster(shared: &Shared) -> bool {
             && shared.neighbours.was_called_by_same_name_cluster(SECOND_CLUSTER_SUSPICION_TIME)
 }
 
-/// Starts a task that waits until the quorum probe first passes. The task then logs the line that
-/// etcd's scripts wait for, and notifies systemd.
+/// Starts a task that waits until this machine is first part of a working quorum. The task then
+/// logs the readiness line that scripts for etcd wait for, and notifies systemd.
 pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
     let Some(probe) = QuorumProbe::of(shared, roles) else { return };
     let announced = shared.closing.clone().run_until_cancelled_owned(async move {

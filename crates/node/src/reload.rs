@@ -27,7 +27,7 @@ pub struct Reloads {
     pub origin: Origin,
     /// Changes the log level.
     pub log: Arc<LogControl>,
-    /// SIGHUP.
+    /// Receives SIGHUP, which requests an immediate reload.
     pub hangup: Signal,
 }
 
@@ -35,20 +35,22 @@ pub struct Reloads {
 /// writing, and half a file can be valid, with defaults for everything that is missing.
 pub(super) const FILE_SETTLE_TIME: Duration = Duration::from_millis(200);
 
-/// The text of the file, or why it cannot be read.
+/// The text of the configuration file, or why it cannot be read.
 pub(super) type FileText = Result<String, ConfigErrors>;
 
+/// The task that watches the configuration file, and applies its changes to the running node.
 struct ConfigWatcher {
     shared: Arc<Shared>,
     reloads: Reloads,
-    /// The content of the file when it was last applied or rejected.
+    /// The content of the configuration file when it was last applied or rejected.
     last_text: FileText,
-    /// Why a token, key or certificate that an otherwise valid configuration names cannot be used.
-    /// While this is set, every poll tries the configuration again.
+    /// Why the configuration's token, key or certificate files cannot be used, if the configuration
+    /// is otherwise valid. While this is set, every poll tries the configuration again.
     credential_error: Option<String>,
-    /// The machines in the local member table when it was last applied.
+    /// The cluster's machines, as they were when the configuration was last updated from the table
+    /// of machines.
     applied_machines: Option<Vec<Machine>>,
-    /// Why the node has rejected the file, or `None` if it has accepted the file.
+    /// Why the node has rejected the configuration file, or `None` if it has accepted the file.
     rejection_reason: watch::Sender<Option<String>>,
 }
 
@@ -101,8 +103,9 @@ impl ConfigWatcher {
         }
     }
 
-    /// Applies the last valid file again if the machines in the local member table have changed. An
-    /// error in the current file must not keep the node from learning of new machines.
+    /// If the cluster's table of machines has changed, combines it with the last valid
+    /// configuration file, and applies the result. The file on disk is not used, because an error
+    /// in it must not keep the node from learning of new machines.
     async fn apply_member_table(&mut self) {
         let running = self.shared.config();
         let member_table = self.shared.member_table();
@@ -125,7 +128,7 @@ impl ConfigWatcher {
         self.applied_machines = machines;
     }
 
-    /// Reads the file, and applies it if it has changed and then stayed the same for
+    /// Reads the configuration file, and applies it if it has changed and then stayed the same for
     /// [`FILE_SETTLE_TIME`].
     async fn poll_file(&mut self) {
         self.apply_member_table().await;
@@ -144,7 +147,8 @@ impl ConfigWatcher {
         }
     }
 
-    /// Reads the file, bypassing the cache. Returns `None` when the runtime is shutting down.
+    /// Reads the configuration file, bypassing the cache that the nodes of this process share.
+    /// Returns `None` when the runtime is shutting down.
     async fn read_file_uncached(&self) -> Option<FileText> {
         let origin = self.reloads.origin.clone();
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
@@ -154,8 +158,8 @@ impl ConfigWatcher {
         self.apply_or_reject_without_repeating(found, None).await;
     }
 
-    /// Parses `found`, and applies or rejects it. A rejection for the reason `known` has been
-    /// reported already, and is not reported again.
+    /// Parses the file text `found`, and applies or rejects it. `known` is a reason for rejection
+    /// that was already reported, and is not reported again.
     async fn apply_or_reject_without_repeating(&mut self, found: FileText, known: Option<String>) {
         self.last_text.clone_from(&found);
         self.credential_error = None;
@@ -168,8 +172,8 @@ impl ConfigWatcher {
                     &new,
                     self.shared.member_table_after_edits(&new).as_ref(),
                 );
-                // A rejected file does not count as an edit of the members, unless its only fault
-                // is that it removes this machine.
+                // Record the file's changes of the members only if the file was accepted, or if it
+                // was rejected merely because it removes this machine.
                 if self.try_apply(&with_members, known).await
                     || self.is_this_node_removed_by(&new) && gossip::seeds(&new).is_ok()
                 {
@@ -186,8 +190,9 @@ impl ConfigWatcher {
             && new.nodes.iter().all(|node| node.id != self.shared.me.id)
     }
 
-    /// Validates `new`, and applies it if possible. Returns whether the node has accepted it. A
-    /// rejection for the reason `known` is not reported again.
+    /// Validates the configuration `new`, and applies it if possible. Returns whether the node has
+    /// accepted it. `known` is a reason for rejection that was already reported, and is not
+    /// reported again.
     async fn try_apply(&mut self, new: &Config, known: Option<String>) -> bool {
         let running = self.shared.config();
         let followed = self
@@ -202,7 +207,8 @@ impl ConfigWatcher {
                 return false;
             }
         };
-        // Parsing validates neither the host names for gossip nor the credential files.
+        // Parsing has checked neither the host names for gossip nor the credential files, so check
+        // them here.
         if let Err(error) = gossip::seeds(&followed.config) {
             self.report_rejection("invalid", &error.to_string());
             return false;
@@ -226,6 +232,8 @@ impl ConfigWatcher {
         );
     }
 
+    /// Makes the validated configuration in `followed` the current one, and logs which settings
+    /// take effect now and which need a restart.
     fn apply(&self, followed: Followed) {
         let Followed { config, taken, waiting, conflict } = followed;
         self.shared.metrics.config_applied(config.digest(), waiting.len());
@@ -264,6 +272,7 @@ impl ConfigWatcher {
         shared.ring.note(APPLIED_EVENT_KIND, None, text);
     }
 
+    /// Logs `text` as a warning, and adds it to the node's recent events.
     fn warn_and_record(&self, kind: &'static str, text: String) {
         warn!(kind, "{text}");
         self.shared.ring.note(kind, None, text);

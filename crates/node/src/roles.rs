@@ -71,8 +71,8 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
     let mut inboxes = Inboxes::of_node(shared);
     let inputs_max = match shared.neighbours.count() {
         1 => INPUTS_WAITING_MAX,
-        // Neighbours have no link with a send queue between them, so the inbox must also hold what
-        // that queue would.
+        // Nodes in the same process put their messages directly into this inbox. So the inbox must
+        // also have space for the messages that a link's send queue would hold.
         _ => INPUTS_WAITING_MAX + shared.config().limits.peer_queue_frames,
     };
     match shared.me.role {

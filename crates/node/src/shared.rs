@@ -37,8 +37,8 @@ use super::{Failure, gateway, proposer};
 /// A leader is no longer reported after this many election timeouts without a message from it.
 const ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES: u32 = 4;
 
-/// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
-/// only the proposers are gone.
+/// How long a read may still take on a node that cannot reach a leader. The read gets this chance
+/// because reads need no leader: they still work if only the proposers are down.
 const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state that all tasks of one node share.
@@ -47,7 +47,7 @@ const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// settings and hints, but not the protocol state of any role, which belongs to that role's task.
 #[derive(Debug)]
 pub struct Shared {
-    /// The current configuration. The watcher of the file replaces it as a whole.
+    /// The current configuration. When the configuration file changes, this is replaced as a whole.
     pub(super) settings: watch::Sender<Arc<Config>>,
     /// The configuration of this node.
     pub me: NodeConfig,
@@ -83,12 +83,12 @@ pub struct Shared {
     /// The node's ports, with their connection usage.
     #[doc(hidden)]
     pub ports: Ports,
-    /// The path of the marker file that tells a learner to join an existing cluster, instead of
-    /// helping to form an empty one.
+    /// The path of the marker file that makes a learner wait to join an existing cluster. Without
+    /// that file, the learner could help to form a new, empty cluster.
     #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
-    /// The members that the configuration file lists, if this node has rejected the file because it
-    /// removes this node.
+    /// Set if this node has rejected the configuration file because the file no longer lists this
+    /// node. Holds the members that the file does list.
     pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
@@ -101,12 +101,12 @@ pub struct Shared {
     pub(super) own_inboxes: OnceLock<OwnInboxes>,
     /// The highest ballot that this node has seen leading.
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
-    /// Whether the gateway is cut off from the leader, and for how long.
+    /// Whether this node's gateway is unable to reach a leader, and for how long.
     pub(super) cut_off: watch::Sender<Break>,
-    /// The terms that learners have announced to this client node.
+    /// The terms, as etcd's API reports them, that the learners have announced to this client node.
     #[doc(hidden)]
     pub terms: watch::Sender<KnownTerms>,
-    /// The newest epoch that this node has been in. Surveys read its members.
+    /// The newest epoch that this node has been in. The node's status report lists its members.
     #[doc(hidden)]
     pub epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
@@ -119,8 +119,8 @@ pub struct Shared {
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     last_heard_at: Instant,
-    /// Whether the previous leader still leads, and has taken this new ballot only because it
-    /// changed the table of machines. That does not count as a change of leader.
+    /// Whether the same proposer has stayed leader, and took this new ballot only to change the
+    /// table of machines. That does not count as a change of leader.
     pub is_continued: bool,
 }
 
@@ -169,9 +169,9 @@ impl Shared {
         unlisted.map(|node| (self.name_of(node), node.get())).collect()
     }
 
-    /// Returns the address that this node really dials for the node that gossip and links identify
-    /// by `host` and `port`. If the nodes of that machine share one peer port, nothing listens at
-    /// `port` itself.
+    /// Returns the address to dial for the node that gossip and links identify by `host` and
+    /// `port`. The two differ if the nodes of that machine share one peer port, because nothing
+    /// then listens at `port` itself.
     #[doc(hidden)]
     pub fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
@@ -187,9 +187,9 @@ impl Shared {
         changes
     }
 
-    /// Sends the messages that a role has produced in one round of inputs. If possible, writes them
-    /// to the sockets before returning, so that no other task has to wake up. Messages to the same
-    /// node are sent together.
+    /// Sends the messages that a role has produced from one batch of inputs. If possible, writes
+    /// them to the sockets before returning, so that no other task has to wake up. Messages to the
+    /// same node are sent together.
     pub fn send_now(&self, epoch: Option<EpochId>, mut outbounds: Vec<Outbound>) {
         if outbounds.is_empty() {
             return;
@@ -202,7 +202,8 @@ impl Shared {
         }
     }
 
-    /// Sends a message over a link, or directly to the other role if this node is the receiver.
+    /// Sends a message over a link. A message to this node itself, between its proposer and its
+    /// gateway, goes directly into the inbox.
     pub fn send(&self, epoch: Option<EpochId>, outbound: Outbound) {
         let from = self.me.id;
         let is_dropped = match outbound {
@@ -291,7 +292,7 @@ impl Shared {
         self.leader().map(|ballot| ballot.proposer.node())
     }
 
-    /// Signals when a higher ballot than the last one is seen leading.
+    /// Returns a receiver that is notified when a leader with a higher ballot is seen.
     #[must_use]
     #[doc(hidden)]
     pub fn leader_changes(&self) -> watch::Receiver<Option<SeenLeader>> {
@@ -335,7 +336,8 @@ impl Shared {
     pub(super) fn set_cut_off(&self, length: Break) {
         if self.cut_off.send_replace(length) == Break::None {
             let text = "this node reaches no leader, and refuses writes until it does";
-            // Before the first leader, the cluster is probably starting.
+            // Do not warn if no leader was ever seen, because the cluster is probably still
+            // starting.
             if self.leader_seen().is_some() {
                 warn!("{text}");
             } else {

@@ -59,7 +59,7 @@ pub struct RunningNode {
     pub gossip: GossipHandle,
     /// Accepts the links of other nodes.
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
-    /// The tasks that serve its ports.
+    /// The tasks that serve the node's ports.
     pub serving: TaskTracker,
     /// The tracing span that the node's log lines carry.
     pub span: Span,
@@ -68,7 +68,8 @@ pub struct RunningNode {
 }
 
 impl PreparedNode {
-    /// Prepares the node `me`. The nodes of a process have the same `incarnation`.
+    /// Prepares the node `me` for its start. `incarnation` identifies this run of the process, so
+    /// all nodes of the process get the same value.
     pub fn new(
         config: &Config,
         me: NodeConfig,
@@ -79,7 +80,8 @@ impl PreparedNode {
         let (member_table, life) = neighbours.shared_machine_state(config, &me);
         let in_file = config.node(me.id).cloned();
         let config = member_table::applied(config, member_table.borrow().as_ref());
-        // If the local member table has changed this node's entry, use the table's version.
+        // If the cluster's table of machines describes this node differently from the configuration
+        // file, use the table's version.
         let me = config
             .node(me.id)
             .filter(|node| Some(*node) != in_file.as_ref())
@@ -231,8 +233,8 @@ impl RunningNode {
         if timeout(STOP_STEP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
             info!("some tasks did not end in time");
         }
-        // A link waits until its last events are received, so stop their receiver only after the
-        // links have stopped.
+        // A link that is stopping waits until its last events are received. So stop the task that
+        // receives link events only after the links have stopped.
         self.link_event_task.abort();
         if self.link_event_task.await.is_err_and(|error| error.is_panic()) {
             info!("the watcher of links had panicked");
@@ -261,8 +263,8 @@ fn node_name_lookup(
     NodeNames::new(move |node| names.display_name(&current.borrow(), &known.borrow(), node))
 }
 
-/// Returns a lookup for the nodes that the current configuration lists, each with the name that its
-/// certificate must contain.
+/// Returns a function that lists the nodes in the current configuration. Each node comes with the
+/// name that its certificate must contain.
 fn listed_node_lookup(current: watch::Receiver<Arc<Config>>) -> Listed {
     Listed::new(move || {
         let config = current.borrow();
@@ -272,8 +274,9 @@ fn listed_node_lookup(current: watch::Receiver<Arc<Config>>) -> Listed {
     })
 }
 
-/// Returns a lookup from a node's address to its machine's shared peer port and path prefix, as
-/// seen from `own_host` under the current configuration.
+/// Returns a function that maps a node's address to the port and path prefix to dial, for machines
+/// whose nodes share one peer port. The function uses the current configuration, as seen from
+/// `own_host`.
 fn shared_port_lookup(current: watch::Receiver<Arc<Config>>, own_host: String) -> SharedPorts {
     SharedPorts::new(move |address| {
         let endpoint = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;

@@ -28,8 +28,8 @@ impl Tasks {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        // Box the future, because the compiler generates dozens of tokio functions for each type of
-        // task.
+        // Box the future to reduce the amount of generated code: the compiler instantiates dozens
+        // of tokio functions for each distinct type of task.
         let task: BoxFuture<'static, F::Output> = Box::pin(task);
         self.tracker.spawn(task.instrument(self.span.clone()))
     }

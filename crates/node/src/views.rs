@@ -14,7 +14,7 @@ use super::tasks::Tasks;
 #[derive(Debug, Clone)]
 pub struct Settings(Arc<Shared>);
 
-/// Runs the tasks that write long responses.
+/// Runs the tasks that write streaming HTTP responses, and tells them when to stop.
 #[derive(Debug, Clone)]
 pub struct Streams {
     /// The node waits for these tasks when it stops.

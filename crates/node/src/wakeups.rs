@@ -12,6 +12,7 @@ use tokio::time::{Sleep, sleep_until};
 use super::Shared;
 use super::clock::Clock;
 
+/// A time so far in the future that the timer never fires. It stands for "no deadline".
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
 /// Why a role's task has woken up.
@@ -25,14 +26,16 @@ pub(super) enum Wakeup {
     Settings(Arc<Config>),
     /// Inputs have arrived.
     Inputs,
-    /// The timer has fired. The role's deadline may not have passed yet.
+    /// The timer has fired. It can fire early, so the role must check whether its deadline has
+    /// passed.
     Time,
 }
 
-/// The source of one role's wakeups. A busy role wakes thousands of times a second, so the timer
-/// and the subscriptions are created once and reused.
+/// Tells the task of one role when to run, and why. A busy role wakes thousands of times a second,
+/// so the timer and the subscriptions are created once and reused.
 #[derive(Debug)]
 pub(super) struct Wakeups {
+    /// Receives the changes of the peers and of the configuration.
     changes: mpsc::Receiver<Wakeup>,
     clock: Clock,
     timer: Pin<Box<Sleep>>,
@@ -71,8 +74,8 @@ impl Wakeups {
         tokio::select! {
             biased;
             change = self.changes.recv() => change.unwrap_or(Wakeup::Stop),
-            // Poll the inputs before the timer: if the process was paused, replies may be waiting
-            // that prevent a timeout.
+            // Poll the inputs before the timer. If the process was paused, the timer has expired,
+            // but the replies that it waits for may already be in the inbox.
             _ = inputs => Wakeup::Inputs,
             () = self.timer.as_mut() => {
                 self.fires_at = None;

@@ -11,13 +11,15 @@ use paxosd_core::paxos::journal::StorageError;
 use paxosd_core::paxos::log_file::BackgroundJob;
 use paxosd_storage::{Directory, Reader};
 
-/// After a job has failed, the next one waits for this multiple of the time that the failed job
-/// took, but at least [`FAILED_JOB_PAUSE_MIN`]. Each attempt on a full disk takes the last free
-/// space away from other writers.
+/// After a job has failed, the next job waits for this multiple of the time that the failed job
+/// took, but at least [`FAILED_JOB_PAUSE_MIN`]. The pause is long because, on a full disk, each
+/// attempt briefly takes the last free space away from other writers.
 const FAILED_JOB_PAUSE_FACTOR: u32 = 9;
+/// The shortest pause between a failed background job and the next job.
 const FAILED_JOB_PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// Runs one background job at a time, and lends it the learner's directory.
+/// Runs one background job at a time, such as writing a checkpoint. The job's thread borrows the
+/// learner's directory until the job ends.
 #[derive(Debug)]
 pub(super) struct BackgroundJobs {
     /// `None` while a job is running and has borrowed the directory.
@@ -28,9 +30,11 @@ pub(super) struct BackgroundJobs {
     pause_until: Option<Instant>,
 }
 
+/// A background job whose thread has not been joined yet.
 #[derive(Debug)]
 struct RunningJob {
-    /// The thread returns the directory, and the job if all its steps are done.
+    /// The job's thread. It hands back the borrowed directory, and also the job if the job
+    /// completed.
     thread: JoinHandle<(Directory, Result<Option<BackgroundJob>, StorageError>)>,
     /// Set by the thread when it is done, or by the owner to cancel the job.
     is_done_or_cancelled: Arc<AtomicBool>,
@@ -89,7 +93,8 @@ impl BackgroundJobs {
     }
 
     /// Cancels the running job, and waits for its thread. Returns the job if it had already
-    /// finished, because its files are then valid and the log must take them over.
+    /// finished. The files of a finished job are valid, so the caller must still register them with
+    /// the log.
     pub(super) fn cancel(&mut self) -> Result<Option<BackgroundJob>, StorageError> {
         let Some(running) = self.running.take() else { return Ok(None) };
         running.is_done_or_cancelled.store(true, Ordering::Release);
@@ -101,6 +106,8 @@ impl BackgroundJobs {
         self.directory.as_mut().expect("no job is running")
     }
 
+    /// Waits for the job's thread, and takes the directory back. After a failure, starts the pause
+    /// before the next job. Returns the job if it completed.
     fn join(&mut self, running: RunningJob) -> Result<Option<BackgroundJob>, StorageError> {
         let (directory, job) =
             running.thread.join().map_err(|_| StorageError::new("a background job panicked"))?;

@@ -13,13 +13,14 @@ use tracing::warn;
 /// The name of the marker file. The file is empty, and older binaries ignore it.
 const MARKER_FILE_NAME: &str = "catching-up";
 
-/// A marker file that exists on disk.
+/// The path of an existing marker file, which records that a new learner has not caught up yet.
 #[derive(Debug)]
 pub(super) struct CatchUpMarker(PathBuf);
 
 impl CatchUpMarker {
-    /// Tells `learner` whether its directory is marked, and creates the marker if the learner must
-    /// catch up. Returns the marker in that case. Call this before the learner writes to its log.
+    /// Creates and returns the marker file if `learner` still has to catch up. First tells
+    /// `learner` whether an earlier run has left the marker in `directory`. Call this before the
+    /// learner writes to its log.
     pub(super) fn create_if_catching_up(
         directory: &Path,
         learner: &mut Learner,
@@ -35,7 +36,7 @@ impl CatchUpMarker {
         Ok(Some(Self(path)))
     }
 
-    /// Removes the file. Blocks.
+    /// Removes the marker file. Blocks on the disk.
     ///
     /// A failure is harmless, and so is a crash that brings the file back: after its next start,
     /// the learner only has to catch up with a quorum of acceptors again.

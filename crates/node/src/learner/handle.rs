@@ -21,8 +21,8 @@ use super::log_writer::LogProgress;
 use super::read::{PieceBudget, Plan};
 use crate::inbox::Input;
 
-/// The maximum number of watches that older client nodes may have at one learner. Each such watch
-/// takes a connection, and some connections must remain for reads.
+/// The maximum number of watches that client nodes of older versions may have at one learner. Each
+/// such watch takes a connection, and some connections must remain for reads.
 pub const WATCHES_MAX: usize = 2000;
 
 /// A request to the learner's task from the rest of the node.
@@ -30,19 +30,21 @@ pub const WATCHES_MAX: usize = 2000;
 pub enum Call {
     /// Reads list values. The reply is sent as soon as the read may be served.
     Read(Reading, Asker),
-    /// Looks up keys for a gateway. The fields are whether the read is linearizable, the lookup,
-    /// the gateway, and the number that it gave the read.
+    /// Looks up keys for a gateway. The fields are: whether the read is linearizable, the lookup,
+    /// the gateway's node id, and the gateway's request number for this read.
     Ask(bool, Lookup, NodeId, u64),
     /// Requests the outcome of a command. This is a linearizable read.
     LookUp(CommandId, oneshot::Sender<Result<Known, TooManyReads>>),
     /// Requests a copy of the key-value store. If the flag is set, the read is linearizable.
     Keys(bool, oneshot::Sender<Result<Store, TooManyReads>>),
-    /// Opens a channel to the hub. The reply is `None` if the hub has too many channels.
+    /// Opens a channel from a client node to the hub, which serves this learner's watches. The
+    /// reply is `None` if too many channels are open.
     OpenChannel(oneshot::Sender<Option<HubChannel>>),
-    /// Passes a client node's messages to the hub.
+    /// Passes a client node's messages to the hub, which serves this learner's watches.
     ToHub(ChannelId, Vec<ToHub>),
-    /// Requests the location of the values from the first index up to but excluding the second. The
-    /// caller must already know that it may read them.
+    /// Asks where the list's values in the half-open index range are stored, in memory or on disk.
+    /// The learner does no consistency check, so the caller must already know that it may read
+    /// them.
     Find(Index, Index, oneshot::Sender<Plan>),
     /// Requests the location, on disk and in memory, of all values from this index on.
     Search(Index, oneshot::Sender<Search>),
@@ -55,19 +57,20 @@ pub enum Call {
     /// A background thread has read a part of a snapshot for another learner. The number is the
     /// length of the entire snapshot.
     Part(LearnerId, SnapshotPart, u64, Bytes),
-    /// The marks (positions of slots in the files) that a scan of the log has passed. Later scans
-    /// can start there.
+    /// Reports positions of slots in the log's files, which a reader has found while scanning the
+    /// log. The learner remembers them, so that later scans can start there.
     Passed(Vec<Mark>),
-    /// Requests a description of what is delivered, for a backup. The reply is `None` while the
-    /// learner does not know the cluster.
+    /// Requests the header of a backup, which describes the delivered state. The reply is `None`
+    /// while the learner does not know the cluster.
     Contents(oneshot::Sender<Option<Contents>>),
-    /// Like [`Call::Contents`], with a snapshot of the state. The reply is `None` if the backup
-    /// should contain the slots instead.
+    /// Like [`Call::Contents`], but the reply also has a snapshot of the state. The reply is `None`
+    /// if the backup should contain the log's slots instead of a snapshot.
     Copy(oneshot::Sender<Option<(Contents, Snapshot)>>),
     /// Requests where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
-    /// Requests a description of the delivered state, for an archiver. If the flag is set, the
-    /// reply includes a snapshot of the state, as for [`Call::Copy`].
+    /// Requests a description of the delivered state for an archiver, the process that continuously
+    /// backs up the log. If the flag is set, the reply includes a snapshot of the state, as for
+    /// [`Call::Copy`].
     Head(bool, oneshot::Sender<Option<(Head, Contents, Option<Snapshot>)>>),
 }
 
@@ -83,7 +86,8 @@ pub struct Start {
     /// The snapshots on disk, including the snapshot at which the log begins.
     #[doc(hidden)]
     pub snapshots: Snapshots,
-    /// The value files, which hold the list's values from the deleted slots.
+    /// The value files. When old slots are deleted from the log, the list values that they added
+    /// are kept in these files.
     #[doc(hidden)]
     pub volumes: Arc<[ValueFile]>,
 }
@@ -93,11 +97,11 @@ pub struct Start {
 pub enum Asker {
     /// An HTTP handler. It receives the location of the values, and reads them itself.
     Handler(oneshot::Sender<Result<Plan, TooManyReads>>),
-    /// A gateway, over its link.
+    /// A gateway, which has sent the read as a message over its link to this learner.
     Gateway {
         /// The gateway.
         gateway: NodeId,
-        /// The number that the gateway gave the read.
+        /// The gateway's request number for this read, which the reply repeats.
         number: u64,
     },
 }
@@ -115,12 +119,14 @@ pub struct LearnerHandle {
     pub delivered: watch::Receiver<Index>,
     /// The lowest index that is not deleted.
     pub oldest: watch::Receiver<Index>,
-    /// The indices that restores have skipped.
+    /// The ranges of list indices that have no values, because a restore from a backup skipped
+    /// them.
     pub(crate) gaps: watch::Receiver<Gaps>,
-    /// The last deleted slot, or 0 if the log is complete. Slots without values are deleted too.
+    /// The last slot that was deleted from the log, or 0 if none was. Unlike `oldest`, this also
+    /// advances when the deleted slots added no list values.
     pub deleted: watch::Receiver<Slot>,
-    /// A copy of the store for the watches of older client nodes. `None` while there are no such
-    /// watches.
+    /// A copy of the key-value store, from which the watches of client nodes of older versions are
+    /// served. `None` while there are no such watches.
     pub keys: watch::Sender<Option<Store>>,
     /// Reads the learner's files.
     pub reader: Reader,
@@ -128,10 +134,11 @@ pub struct LearnerHandle {
     pub fault: watch::Receiver<Option<String>>,
     /// Limits the memory of responses that their callers have not read yet.
     pub room: PieceBudget,
-    /// Whether the learner has caught up once. Only a rebuild resets this to `false`.
+    /// Whether the learner has caught up with the cluster at least once. This returns to `false`
+    /// only if the learner discards its state and rebuilds it.
     pub(super) caught_up: watch::Receiver<bool>,
-    /// Whether the learner is missing slots that only other learners have, and none of them sends
-    /// these slots.
+    /// Whether the learner is stuck: it needs slots that the acceptors have trimmed, and no other
+    /// learner sends them.
     #[doc(hidden)]
     pub stranded: watch::Receiver<bool>,
     /// Whether authentication is enabled, according to the learner's log.
@@ -139,18 +146,19 @@ pub struct LearnerHandle {
     pub demands_users: watch::Receiver<bool>,
     /// Whether the learner is loading a snapshot or reloading its own state.
     pub(super) loading: watch::Receiver<bool>,
-    /// The progress of the log's thread: which slots it has written and deleted.
+    /// The progress of the thread that writes the log: which slots it has written and deleted.
     pub(super) progress: Arc<LogProgress>,
     /// Allows one search of the log at a time.
     pub(super) log_search_permit: Arc<Semaphore>,
-    /// Limits how many responses read the log at the same time, because each needs megabytes.
+    /// Limits how many responses read the log at the same time, because each needs megabytes of
+    /// memory.
     #[doc(hidden)]
     pub reading: Arc<Semaphore>,
-    /// Limits the watches of older client nodes.
+    /// Limits the number of watches that client nodes of older versions have at this learner.
     #[doc(hidden)]
     pub watches: Arc<Semaphore>,
-    /// Caches how many keys follow the most recently read pages, so that the next page of a range
-    /// need not count them again. Locked only to get or insert one entry.
+    /// For recent paginated range reads, caches how many keys remain after the page. The next page
+    /// then need not count them again. Locked only to get or insert one entry.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,
     /// Allows one backup at a time.
     #[doc(hidden)]
@@ -170,7 +178,8 @@ impl LearnerHandle {
         *self.loading.borrow()
     }
 
-    /// Passes a client node's messages to the hub. Returns `None` if the node is stopping.
+    /// Passes a client node's messages to the hub, which serves this learner's watches. Returns
+    /// `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
         self.inbox.send(Input::Call(Call::ToHub(channel, messages))).await.ok()

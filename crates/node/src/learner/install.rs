@@ -104,7 +104,8 @@ impl Task {
             tokio::select! {
                 done = &mut work => return done,
                 () = stopping.cancelled() => return None,
-                // Messages are dropped. The learner later requests what it has missed.
+                // Drop protocol messages while loading. The learner later requests what it has
+                // missed.
                 input = inbox.recv() => if let Input::Call(call) = input? {
                     self.on_call_while_loading(call, status);
                     self.send_read_replies();
@@ -113,7 +114,8 @@ impl Task {
         }
     }
 
-    /// Handles a call while the learner's state is unusable: declines the calls that need it.
+    /// Handles a call while the learner's state is being replaced. Calls that need that state are
+    /// declined.
     fn on_call_while_loading(&mut self, call: Call, status: LearnerStatus) {
         match call {
             Call::Status(reply) => {

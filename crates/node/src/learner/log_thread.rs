@@ -34,20 +34,23 @@ use crate::{Shared, send_reply};
 
 type Log = LogFile<Segments>;
 
-/// The state of the log's thread, except for the log itself. The log is passed by value, because a
-/// failed write consumes it.
+/// The state of the thread that writes a learner's log. The log itself is not a field: the methods
+/// pass it by value, because a failed write consumes it.
 pub(super) struct LogThread {
     shared: Arc<Shared>,
     progress: Arc<LogProgress>,
     waker: LogThreadWaker,
+    /// Requests from the scrubber, which checks the learner's files for damage in the background.
     scrub_requests: mpsc::Receiver<ScrubRequest>,
     directory_path: PathBuf,
+    /// Reports the free disk space, and whether the disk is full.
     space_reporter: SpaceReporter,
     jobs: BackgroundJobs,
     unwritten: UnwrittenEntries,
-    /// The memory permits of the writes in the current turn.
+    /// The memory permits of the write requests that will share the next sync.
     write_permits: Vec<OwnedPermit>,
-    /// A checkpoint that waits for the running job to end, or for its slots to be written.
+    /// A requested checkpoint that cannot start yet, because another background job is running or
+    /// the slots that it covers are not on disk.
     waiting_checkpoint: Option<Snapshot>,
     /// How many checkpoints the learner has requested.
     checkpoints_requested: u64,
@@ -56,12 +59,16 @@ pub(super) struct LogThread {
     /// The file that receives another learner's snapshot. It is `None` during a transfer if the
     /// disk has no space for it.
     incoming_snapshot_file: Option<Incoming>,
-    /// Tracks the transfer of another learner's snapshot, from its first part until it is checked.
+    /// Tracks the snapshot that another learner is sending, from its first part until its integrity
+    /// is checked.
     snapshot_reception: Option<Reception>,
-    /// The condition of the files that was last reported.
+    /// The last reported condition of the log's files: which are damaged, and which values are
+    /// missing.
     reported_condition: Condition,
+    /// Detects jumps of the wall clock, so that a wrong time does not delete values as too old.
     clock_jumps: Jumps,
-    /// How many times the files that were quarantined as damaged were found to be readable again.
+    /// How often a saved state in the quarantine for damaged files has turned out to be readable
+    /// after all. It spaces out the attempts to reopen the log.
     quarantine_readable_count: u32,
 }
 
@@ -95,8 +102,8 @@ impl LogThread {
         }
     }
 
-    /// Handles the queued writes in turns, with one sync per turn, until the learner's task has
-    /// exited.
+    /// Handles the queued write requests in batches, with one sync per batch, until the learner's
+    /// task has exited.
     pub(super) fn run(mut self, mut log: Log, mut backlog: WriteQueue) -> anyhow::Result<()> {
         self.report_file_condition(&log);
         while let Some(first) = backlog.wait_for_first_write() {
@@ -184,8 +191,8 @@ impl LogThread {
         Ok(log)
     }
 
-    /// Returns a reason to reopen the log, if a state that was quarantined as damaged can be read
-    /// again.
+    /// Returns a reason to reopen the log if a checkpoint or snapshot that was quarantined as
+    /// damaged has become readable again.
     ///
     /// Reopening may not help, so it is tried only the first, second, fourth, eighth, ... time that
     /// the state is found readable.
@@ -228,14 +235,14 @@ impl LogThread {
         self.snapshot_reception = None;
     }
 
-    /// Checks the received transfer, which should contain the snapshot at `slot`. Drops the
-    /// transfer unless it is intact and there is space to load it.
+    /// Checks the data received from another learner, which should contain the snapshot at `slot`.
+    /// Discards the data unless it is intact and there is disk space to load it.
     fn check_received_snapshot(&mut self, log: &mut Log, slot: Slot) -> TransferCheck {
         let Some(reception) = self.snapshot_reception.take() else { return TransferCheck::NoSpace };
         let can_write_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
         let fits = |incoming: &Incoming| {
-            // While it is unpacked, the incoming data exists twice. If its file can be freed step
-            // by step, that overlap is at most two segments.
+            // While the received file is unpacked, its data is on the disk twice. If the parts
+            // already unpacked can be freed on the way, at most two segments are stored twice.
             let freed_in_steps = 2 * self.shared.config().journal.segment_bytes;
             let stored_twice_max = if incoming.can_shrink() { freed_in_steps } else { u64::MAX };
             let unwritten = reception.bytes() - incoming.bytes();
@@ -279,12 +286,13 @@ impl LogThread {
         self.unwritten.entries.clear();
         let directory = self.jobs.directory();
         let now_ms = self.shared.clock.unix_ms();
-        // Write only one copy of the snapshot, because the sending learner has a second one.
+        // Skip the usual second copy of the snapshot on this disk: the sending learner still has a
+        // copy.
         let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
         drop(snapshot);
         if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_disk_full(source)) {
-            // The files still hold the old state, so the learner must return to it. Discard all
-            // writes until the learner asks to reopen the log.
+            // The snapshot did not fit, so the files still hold the old state, and the learner must
+            // go back to that state. Discard all writes until the learner asks to reopen the log.
             self.progress
                 .update(|progress| progress.reopen_reason = Some(ReopenReason::FailedTransfer));
             while let Some(write) = backlog.wait_for_first_write() {
@@ -346,9 +354,11 @@ impl LogThread {
         Ok(log)
     }
 
-    /// Writes and syncs as many unwritten entries as fit, and releases this turn's memory permits.
+    /// Writes and syncs as many unwritten entries as fit on the disk. Then releases the memory
+    /// permits of the write requests handled so far.
     fn append_unwritten_entries(&mut self, mut log: Log) -> Result<Log, JournalError> {
-        // On a full disk, leave the reserved space to the running job.
+        // On a full disk, do not append while a background job runs: the job needs the little space
+        // that is kept free.
         if self.jobs.is_idle() || !self.space_reporter.is_full() {
             let started = Instant::now();
             let waiting = self.unwritten.entries.len();
@@ -366,6 +376,8 @@ impl LogThread {
         Ok(log)
     }
 
+    /// Handles the queued requests of the scrubber, which checks the files for damage: it asks what
+    /// to check, and reports damaged files.
     fn handle_scrub_requests(&mut self, log: &mut Log) {
         while let Ok(request) = self.scrub_requests.try_recv() {
             match request {
@@ -379,7 +391,8 @@ impl LogThread {
         }
     }
 
-    /// Reports the condition of the files to the learner and to operators, if it has changed.
+    /// If the damaged files or the missing values have changed, reports them to the learner and to
+    /// operators.
     fn report_file_condition(&mut self, log: &Log) {
         let condition = log.condition();
         if condition == self.reported_condition {
@@ -399,8 +412,8 @@ impl LogThread {
         self.reported_condition = condition;
     }
 
-    /// Cancels the running job and drops a waiting checkpoint, either of which could keep the old
-    /// keys in memory.
+    /// Cancels the running background job, and drops a waiting checkpoint. Both may hold a copy of
+    /// the old key-value store, whose memory the caller wants to free.
     fn cancel_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let done = self.jobs.cancel();
         self.waiting_checkpoint = None;
@@ -420,8 +433,8 @@ impl LogThread {
             Ok(None) => {}
             Ok(Some(job)) => {
                 log.finish_chore(job);
-                // Publish the log's new start now. The next write or job deletes files, and a
-                // reader that finds a file missing must be able to tell a deletion from damage.
+                // Publish the log's new first slot before the next write or job deletes the old
+                // files. A reader that finds a file missing can then tell a deletion from damage.
                 self.progress.update(|progress| {
                     progress.advance_log_start(log.start());
                     progress.salvaged_entries.extend(log.take_salvaged());
@@ -443,8 +456,8 @@ impl LogThread {
         Ok(())
     }
 
-    /// Reports the free space and the log's condition, and starts the next background job if one is
-    /// due.
+    /// Reports the free disk space and any damage to the log's files, and starts the next
+    /// background job if one is due.
     fn report_and_start_due_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let (held, keys_bytes) = self.progress.retention_needs();
         log.hold(held);
@@ -499,6 +512,7 @@ fn is_disk_full(error: &StorageError) -> bool {
     matches!(error.cause(), Some(DiskError::Full { .. }))
 }
 
+/// Returns a function that reads byte ranges of the received snapshot data.
 fn reader_of(incoming: &Incoming) -> impl ReadAt {
     |offset, length| incoming.read(offset, length).map_err(StorageError::from)
 }

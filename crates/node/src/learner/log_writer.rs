@@ -29,12 +29,13 @@ use crate::inbox::Input;
 /// The capacity of the write queue. In practice, the queue's memory budget is exhausted first.
 const WRITES_WAITING_MAX: usize = 1 << 20;
 
-/// How long the learner waits for memory in a full write queue. After that, it overdraws the budget
-/// and delivers no more slots until the disk has caught up, but continues to serve reads.
+/// How long the learner waits for memory when the write queue is full. After that, it queues the
+/// entries anyway, beyond the memory limit. It then delivers no more slots until the disk has
+/// caught up, but continues to serve reads.
 const QUEUE_MEMORY_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The log's thread stops collecting writes for one sync at this many bytes. The entries of one
-/// turn of the learner are never split.
+/// The log-writing thread stops collecting writes for one sync when it has this many bytes. Entries
+/// that the learner has sent in one request are never split.
 ///
 /// The limit is small because data that is written together has one checksum, so a reader of any
 /// part must read all of it.
@@ -50,7 +51,7 @@ const ENTRY_OVERHEAD_BYTES: usize = size_of::<Entry>();
 /// for this sync, but it competes with the acceptors' syncs on a shared disk, so it should be rare.
 const WRITE_BATCHING_DELAY: Duration = Duration::from_millis(20);
 
-/// A request to the log's thread. Requests are handled in order.
+/// A request to the thread that writes the learner's log. Requests are handled in order.
 #[derive(Debug)]
 pub(super) enum LogWrite {
     Epoch(Epoch),
@@ -61,9 +62,11 @@ pub(super) enum LogWrite {
     /// memory.
     Part(u64, Bytes, OwnedPermit),
     DropParts,
-    /// Checks the received parts, which should contain the snapshot at this slot.
+    /// Checks the integrity of the parts received from another learner, which should contain the
+    /// snapshot at this slot.
     Check(Slot, oneshot::Sender<TransferCheck>),
-    /// Frees the old store, and then loads the received parts.
+    /// Frees the given old key-value store, and then loads the snapshot received from another
+    /// learner.
     Unpack(Transfer, Option<Store>, oneshot::Sender<Option<Unpacked>>),
     /// Makes the log continue after this snapshot, which was just loaded.
     Restore(Snapshot),
@@ -74,7 +77,7 @@ pub(super) enum LogWrite {
     /// Data for repairing the log, such as lost values that another learner has sent, with the
     /// permit for its memory.
     Supply(Supply, OwnedPermit),
-    /// Frees the old store, closes the log, and opens it again.
+    /// Frees the given old key-value store, closes the log, and opens it again.
     Reopen(ReopenReason, Option<Store>, oneshot::Sender<Box<LoadedState>>),
 }
 
@@ -96,21 +99,23 @@ pub(super) enum ReopenReason {
     WrongMemory,
     /// Most other learners disagree with this learner's state, so its files are wrong too.
     Outvoted,
-    /// A state that the learner has quarantined can be read again.
+    /// A checkpoint or snapshot that was quarantined as damaged has become readable again.
     Readable,
-    /// A quarantined state can be read again, and is newer than the state that the learner has
-    /// since received from another learner.
+    /// A snapshot that was quarantined as damaged has become readable again. It is newer than the
+    /// replacement that another learner has sent, so the learner returns to it.
     Outdated,
 }
 
-/// The state that the log's thread and the learner's task share.
+/// The state shared between the learner's task and the thread that writes its log.
 #[derive(Debug, Default)]
 pub(super) struct LogProgress {
-    /// Locked only briefly, never across an await.
+    /// The state of the log on disk. Locked only briefly, never across an await.
     disk: Mutex<DiskState>,
+    /// Wakes the learner's task when `disk` has changed.
     changed: Notify,
-    /// The learner's two requirements: the slot after which the log must be kept for other
-    /// learners, and the disk space, in bytes, to reserve for a checkpoint.
+    /// What the learner needs the log-writing thread to keep. First, the slot after which the log
+    /// must not be deleted, because other learners need it. Second, the bytes of disk space to keep
+    /// free for a checkpoint.
     retention_needs: Mutex<(Option<Slot>, u64)>,
 }
 
@@ -121,13 +126,16 @@ pub(super) struct DiskState {
     pub(super) slot: Slot,
     /// The positions of the entries that were written since the last [`LogProgress::take`].
     pub(super) marks: Vec<Mark>,
+    /// Where the log begins. Earlier slots are deleted.
     pub(super) start: LogStart,
     /// How many requested checkpoints were written or dropped.
     pub(super) checkpoints_handled: u64,
     /// Whether a new checkpoint is needed now, so that old files can be deleted.
     pub(super) is_save_due: bool,
+    /// Which files are damaged, and which values are missing.
     pub(super) condition: Condition,
-    /// The slots that were found in damaged files since the last [`LogProgress::take`].
+    /// The entries that were recovered from damaged files since the last [`LogProgress::take`]. The
+    /// learner must deliver them.
     pub(super) salvaged_entries: Vec<StoredEntry>,
     /// Whether so many entries are waiting for disk space that the learner must stop delivering.
     pub(super) must_pause_delivery: bool,
@@ -165,8 +173,8 @@ impl LogProgress {
         self.changed.notified().await;
     }
 
-    /// Returns the state on disk, and drains the marks and salvaged slots that were added since the
-    /// last call.
+    /// Returns the state of the log on disk. The positions of new entries, and the entries
+    /// recovered from damaged files, are moved out, so each is returned only once.
     pub(super) fn take(&self) -> DiskState {
         let mut disk = self.disk.lock();
         DiskState {
@@ -179,7 +187,8 @@ impl LogProgress {
     }
 
     /// Returns whether the part of the log at the position `mark` has been deleted. This becomes
-    /// true before the files disappear, so any other read error is real damage.
+    /// true before the files disappear. So if a read fails while this is false, the file is really
+    /// damaged.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
         !self.disk.lock().start.has(mark)
     }
@@ -195,12 +204,14 @@ impl LogProgress {
         self.changed.notify_one();
     }
 
+    /// Returns the slot after which the log must be kept for other learners, and the bytes of disk
+    /// space to keep free for a checkpoint.
     pub(super) fn retention_needs(&self) -> (Option<Slot>, u64) {
         *self.retention_needs.lock()
     }
 }
 
-/// The learner task's handle to the log's thread.
+/// The handle through which the learner's task talks to the thread that writes its log.
 ///
 /// Calls wait while the write queue is full, so a slow disk stops the learner from taking more
 /// input.
@@ -273,8 +284,8 @@ impl LogWriter {
         self.send(LogWrite::Supply(supply, permit)).await;
     }
 
-    /// Queues delivered entries. Waits at most [`QUEUE_MEMORY_WAIT_MAX`] for memory, and then
-    /// overdraws the budget.
+    /// Queues delivered entries for writing. Waits at most [`QUEUE_MEMORY_WAIT_MAX`] for free
+    /// memory in the queue, and then exceeds the memory limit.
     pub(super) async fn send_entries(&self, entries: Vec<Entry>) {
         let bytes = memory_bytes_of(&entries);
         let taken =
@@ -299,11 +310,12 @@ impl LogWriter {
     }
 }
 
-/// Lets the scrubber and the background jobs wake the log's thread. Its references are weak, so it
-/// does not keep the learner running.
+/// Lets the background jobs and the scrubber, which checks files for damage, wake the thread that
+/// writes the log. Its senders are weak, so it does not keep the learner running.
 #[derive(Debug, Clone)]
 pub(super) struct LogThreadWaker {
     writes: mpsc::WeakSender<LogWrite>,
+    /// The inbox of the learner's task.
     task: mpsc::WeakSender<Input<ToLearner, Call>>,
     progress: Arc<LogProgress>,
 }
@@ -343,12 +355,13 @@ pub(super) fn memory_bytes_of(entries: &[Entry]) -> usize {
 #[derive(Debug)]
 pub(super) struct WriteQueue {
     writes: mpsc::Receiver<LogWrite>,
+    /// Accounts for the bytes that wait in `writes`.
     budget: Arc<MemoryBudget>,
 }
 
 impl WriteQueue {
-    /// Blocks until the first write of a turn arrives, and then waits for [`WRITE_BATCHING_DELAY`]
-    /// so that more writes share its sync. Returns `None` when the learner's task has exited.
+    /// Blocks until a write request arrives, and then waits for [`WRITE_BATCHING_DELAY`] so that
+    /// more writes share its sync. Returns `None` when the learner's task has exited.
     pub(super) fn wait_for_first_write(&mut self) -> Option<LogWrite> {
         let first = self.writes.blocking_recv()?;
         if !self.has_enough_bytes_for_sync() {
@@ -357,12 +370,12 @@ impl WriteQueue {
         Some(first)
     }
 
-    /// Returns whether enough bytes for a full turn are queued.
+    /// Returns whether so many bytes are queued that a sync need not wait for more writes.
     fn has_enough_bytes_for_sync(&self) -> bool {
         self.budget.bytes_max() - self.budget.free_bytes() >= BYTES_PER_SYNC_TARGET
     }
 
-    /// Returns the next queued write, unless the turn is full with the `bytes` that it has so far.
+    /// Returns the next queued write, unless the `bytes` collected so far are enough for one sync.
     pub(super) fn next_write_if_room(&mut self, bytes: usize) -> Option<LogWrite> {
         if bytes < BYTES_PER_SYNC_TARGET { self.writes.try_recv().ok() } else { None }
     }

@@ -22,24 +22,27 @@ use crate::Shared;
 use crate::inbox::{Input, Received};
 use crate::wakeups::Wakeup;
 
-/// The maximum number of inputs that are held back during a long turn. Held messages also keep
-/// their memory permits.
+/// The maximum number of inputs that are queued while the learner does slow work on another thread.
+/// Queued messages also keep their memory permits, which limits their bytes.
 const HELD_INPUTS_MAX: usize = 1 << 16;
 
-/// For this long after a long turn begins, a status request waits for the turn to end. After that,
-/// it gets the status from before the turn.
+/// While the learner does slow work on another thread, status requests first wait for that work.
+/// After this long, they get the status from before the work began.
 const WAIT_BEFORE_STALE_STATUS: Duration = Duration::from_millis(50);
 
-/// How long the status from before the turn is served. A turn that takes even longer is stuck, and
-/// health probes must notice that.
+/// While the learner does slow work on another thread, status requests get the earlier status for
+/// at most this long. If the work takes even longer, the learner is stuck, and health checks must
+/// notice that.
 const STALE_STATUS_DURATION_MAX: Duration = Duration::from_secs(60);
 
-/// The source of the learner's inputs: its inbox, and the inputs that were held back.
+/// The source of the learner's inputs: its inbox, and the inputs that were queued while it did slow
+/// work on another thread.
 pub(super) struct TurnInputs {
     pub(super) inbox: mpsc::Receiver<Input<ToLearner, Call>>,
-    /// The inputs that arrived during a long turn. They are handled before those in the inbox.
+    /// The inputs that arrived while the learner did slow work on another thread. They are handled
+    /// before those in the inbox.
     held_back_inputs: VecDeque<Input<ToLearner, Call>>,
-    /// The inputs of the next turn.
+    /// The batch of inputs that the learner handles next.
     pub(super) inputs: Vec<Input<ToLearner, Call>>,
 }
 
@@ -59,7 +62,7 @@ impl TurnInputs {
         }
     }
 
-    /// Waits for the inputs of the next turn. Cancel-safe.
+    /// Waits for the next batch of inputs, and stores it in `self.inputs`. Cancel-safe.
     pub(super) async fn receive(&mut self) {
         if self.held_back_inputs.is_empty() {
             self.inbox.recv_many(&mut self.inputs, INPUTS_PER_TURN).await;
@@ -71,9 +74,10 @@ impl TurnInputs {
         self.held_back_inputs.shrink_to(2 * self.held_back_inputs.len());
     }
 
-    /// Receives inputs during a long turn, passes them to `responder`, and holds them for the
-    /// learner. Replies to status requests if `status` is `Some`. Returns when no more inputs can
-    /// be held, or the inbox is closed. Cancel-safe.
+    /// Receives inputs while the learner does slow work on another thread, and queues them for the
+    /// learner. Also shows them to `responder`, which replies to lease renewals meanwhile. Replies
+    /// to status requests if `status` is `Some`. Returns when the queue is full, or the inbox is
+    /// closed. Cancel-safe.
     async fn serve_during_long_turn(
         &mut self,
         mut responder: Option<&mut RenewalResponder>,
@@ -104,8 +108,9 @@ impl TurnInputs {
 }
 
 impl Task {
-    /// Returns whether the turn with these `inputs` may take long, because it delivers an expensive
-    /// slot or reads a large revision for a watch.
+    /// Returns whether handling these `inputs` may take long, and so belongs on another thread.
+    /// That is the case if the learner will deliver an expensive slot, or read a large revision for
+    /// a watch.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
         let long_slots =
             messages_in(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
@@ -164,8 +169,8 @@ impl Task {
             never = during_turn => never,
         };
         if responder.is_some() {
-            // Drop the responder on another thread: it may be the last owner of a large lease's
-            // keys, and freeing them takes long.
+            // Drop the lease renewal responder on another thread. It may hold the last reference to
+            // the many keys of a lease, and freeing them takes long.
             shared.tracker.spawn_blocking(move || drop(responder));
         }
         task
@@ -187,6 +192,7 @@ fn reply_if_status(
     }
 }
 
+/// Shows the protocol messages among `inputs` to `responder`, which looks for lease renewals.
 fn pass_to_responder<'a>(
     responder: &mut RenewalResponder,
     inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,

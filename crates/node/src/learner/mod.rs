@@ -85,9 +85,11 @@ const CONCURRENT_LOG_READS_MAX: usize = 4;
 /// allows that many.
 const CATCH_UP_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
+/// The state of the learner's task, which drives the pure [`Learner`] and carries out its effects.
 struct Task {
     shared: Arc<Shared>,
     learner: Learner,
+    /// The effects that `learner` has produced, and that are not carried out yet.
     out: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
@@ -99,26 +101,31 @@ struct Task {
     /// The last slot that is on disk.
     durable_slot: Slot,
     reads: ReadQueue<WaitingRead>,
-    /// The replies to gateways' reads, which are sent at the end of the turn.
+    /// The replies to gateways' reads. They are sent together, after a batch of inputs is handled.
     unsent_read_replies: PendingReadReplies,
     watches: Watches,
-    /// The maximum number of bytes of notices in one message.
+    /// The maximum size, in bytes, of one message that reports the outcomes of commands to a
+    /// gateway.
     notices_bytes_max: usize,
+    /// The state that readers can see through the learner's handle, without calling this task.
     published: PublishedState,
-    /// The marker file of a new learner. It is removed once the learner has caught up and stored
-    /// those slots.
+    /// The marker file that shows that a new learner is still catching up. It is removed once the
+    /// learner has caught up, and has written those slots to disk.
     catch_up_marker: Option<CatchUpMarker>,
     reader: Reader,
     snapshots: Snapshots,
+    /// This task's own inbox, to which background threads send their results.
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
     checkpoints: CheckpointSchedule,
     /// `Some` if the learner must discard its state and load it from disk again, with the reason.
     reopen_reason: Option<ReopenReason>,
     /// Limits the reads of the log that run at the same time.
     log_read_permits: Arc<Semaphore>,
+    /// The running disk reads of entries and snapshots for other learners.
     transfers: Transfers,
     /// The highest slot whose delivery is expected to take long.
     highest_expensive_slot: Slot,
+    /// Decides when to send the current term, which etcd's API reports, to the client nodes.
     term_announcer: Announcer,
 }
 
@@ -150,8 +157,8 @@ impl Task {
         }
     }
 
-    /// Handles a wakeup: passes its inputs to the core, and runs the core's timers. Returns the
-    /// time after that, or `None` if the node is stopping.
+    /// Passes the inputs or the change behind `wakeup` to the learner, and runs its due timers.
+    /// Returns the current time, or `None` if the node is stopping.
     fn begin_turn(
         &mut self,
         wakeup: Wakeup,
@@ -180,8 +187,8 @@ impl Task {
         Some(now)
     }
 
-    /// Carries out everything that follows from a wakeup, until the core has no more effects.
-    /// Returns `None` if the node is stopping.
+    /// Carries out the learner's pending effects, and those that follow from them, until none are
+    /// left. Returns `None` if the node is stopping.
     async fn end_turn(
         &mut self,
         mut now: Instant,
@@ -215,6 +222,7 @@ impl Task {
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
 
+    /// Tells the learner which learners, proposers and acceptors are currently known.
     fn set_peers(&mut self) {
         let directory = self.shared.peers.directory();
         let directory = directory.borrow();
@@ -268,8 +276,8 @@ impl Task {
                 }
             }
             Call::Hint(acceptor) => {
-                // The hint is not trusted as a vote. It only makes the learner ask that acceptor
-                // for its votes.
+                // The caller says that this acceptor has voted, but that does not count as a vote.
+                // Reporting a new link makes the learner ask the acceptor for its votes.
                 let input = learner::Input::LinkUp(acceptor.node());
                 self.learner.step(now, input, &mut self.out);
             }
@@ -287,8 +295,8 @@ impl Task {
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
-            // Ignore these file positions while catching up: they may belong to the log from before
-            // the learner was rebuilt.
+            // Ignore these file positions while catching up. If the learner has just discarded its
+            // log to rebuild it, they may refer to the old log.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::send_reply(reply, self.backup_contents()),
@@ -315,8 +323,8 @@ impl Task {
         Some(Contents::of(self.learner.formed()?.clone(), self.learner.log()?))
     }
 
-    /// Describes the end of the log for an archiver. With `with_copy`, includes a snapshot of the
-    /// state.
+    /// Describes the end of the log for an archiver, the process that continuously backs up the
+    /// log. With `with_copy`, includes a snapshot of the state.
     fn archive_head(&self, with_copy: bool) -> Option<(Head, Contents, Option<Snapshot>)> {
         let contents = self.backup_contents()?;
         let head = Head::of(&contents.epoch, self.learner.log()?, self.shared.clock.unix_ms());
@@ -334,7 +342,7 @@ impl Task {
     /// They are also needed while the format version is too old for a snapshot, so that older
     /// binaries can read the backup.
     fn backup_snapshot(&self) -> Option<(Contents, Snapshot)> {
-        // A disk that is full or damaged may not have all slots.
+        // If the disk is full or files are damaged, some slots may be missing from the log.
         let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
         let log = self
             .learner
@@ -360,7 +368,8 @@ impl Task {
         }
     }
 
-    /// Publishes a copy of the store for the watches of older client nodes, if there are any.
+    /// Publishes a copy of the key-value store, if client nodes of older versions have watches that
+    /// need it.
     fn publish_store_copy(&self) {
         if self.published.keys.receiver_count() == 0 {
             // Without such watches, drop the copy, which would only keep old values in memory.
@@ -374,7 +383,8 @@ impl Task {
         }
     }
 
-    /// Passes the progress of the log's thread to the core, and frees entries that are now on disk.
+    /// Passes the progress of the log-writing thread to the learner, and frees entries in memory
+    /// that are now on disk.
     fn on_log_progress(&mut self) {
         let progress = self.log_writer.progress().take();
         self.durable_slot = progress.slot;
@@ -405,6 +415,7 @@ impl Task {
         }
     }
 
+    /// Remembers these positions of slots in the log's files, so that reads can start there.
     fn add_marks(&mut self, marks: Vec<Mark>) {
         for mark in marks {
             self.log_positions.add(mark);
@@ -422,8 +433,8 @@ impl Task {
                     notices::push_split_to_fit(outbound, self.notices_bytes_max, &mut sends);
                 }
                 Effect::Tick(tick) => sends.push(tick.read_at(self.shared.clock.steady_us())),
-                // The event ring derives these events from the delivery, which also says what was
-                // written.
+                // Skip these events here. `record_delivery` below adds them to the ring buffer of
+                // events, together with what the slot has written.
                 Effect::Event(Event::Learned { .. } | Event::Delivered { .. }) => {}
                 Effect::Event(event) => self.shared.ring.event(event),
                 Effect::Epoch(epoch) => {
@@ -483,6 +494,7 @@ impl Task {
         self.send_read_replies();
     }
 
+    /// Queues newly delivered `entries` for writing, and serves the reads that waited for them.
     async fn on_delivered(&mut self, entries: Vec<Entry>) {
         for entry in &entries {
             self.checkpoints.on_delivered(&entry.delivered);
@@ -504,6 +516,7 @@ impl Task {
         self.published.delivered.send_replace(self.tail.delivered());
     }
 
+    /// Returns whether authentication is enabled, according to the learner's state.
     fn are_users_enabled(&self) -> bool {
         self.learner.log().is_some_and(|log| log.store().users().is_enabled)
     }

@@ -7,10 +7,12 @@ use bytes::Bytes;
 use paxosd_core::kv::RequestResult;
 use paxosd_core::paxos::message::{Notice, Outbound, ToGateway};
 
-/// An upper bound on the bytes that a notice needs in a message, in addition to the store's result.
+/// An upper bound on the encoded size of a notice, which reports a command's outcome, not counting
+/// the key-value store's result in it.
 const NOTICE_OVERHEAD_BYTES: usize = 160;
 
-/// Appends `outbound` to `sends`, splitting notices into messages of at most `bytes_max` bytes.
+/// Appends `outbound` to `sends`. A message with notices, which report the outcomes of commands, is
+/// split into messages of at most `bytes_max` bytes.
 ///
 /// A store result that is too long for any message is omitted. The gateway fetches it over HTTP.
 pub(super) fn push_split_to_fit(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {

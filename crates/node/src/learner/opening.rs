@@ -15,7 +15,9 @@ use crate::{Shared, disk};
 #[derive(Debug)]
 pub(super) struct LoadedState {
     pub(super) learner: Learner,
+    /// The marker file, which exists if the learner still has to catch up.
     pub(super) marker: Option<CatchUpMarker>,
+    /// Positions of slots in the log's files, at which reads can start.
     pub(super) marks: Vec<Mark>,
     pub(super) checkpoints: CheckpointSchedule,
 }

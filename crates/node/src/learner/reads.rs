@@ -19,22 +19,25 @@ const GATEWAY_READ_WAIT_MAX: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, TooManyReads>>;
 
-/// A read that waits for a quorum round, or for an index to be delivered.
+/// A read that waits until a quorum of acceptors confirms that the learner is up to date, or until
+/// an index is delivered.
 pub(super) struct WaitingRead {
     read: Read,
+    /// When the read arrived.
     since: Instant,
 }
 
 /// What is read, and for whom.
 enum Read {
     Values(Reading, Asker),
-    /// A key lookup for a gateway, with the number that the gateway gave the read.
+    /// A key lookup, with the gateway that sent it and the gateway's request number.
     Lookup(Lookup, NodeId, u64),
     /// The outcome of a command, for an HTTP handler.
     Outcome(CommandId, Reply<Known>),
     /// A copy of the key-value store, for an HTTP handler.
     Store(Reply<Store>),
-    /// A check by the watch hub that the learner is up to date.
+    /// Not a caller's read: the hub, which serves the watches, checks that the learner is up to
+    /// date.
     Confirmation,
 }
 
@@ -119,14 +122,15 @@ impl Task {
         }
     }
 
-    /// Begins a quorum round, by which the watch hub checks that the learner is up to date. The hub
-    /// has only one round at a time, so it is exempt from the limit on waiting reads.
+    /// Asks a quorum of acceptors to confirm that the learner is up to date, on behalf of the hub
+    /// that serves the watches. The hub has only one such request at a time, so the limit on
+    /// waiting reads does not apply.
     pub(super) fn start_quorum_round_for_hub(&mut self, now: Instant) {
         self.queue_for_quorum_round(now, Index::ZERO, Read::Confirmation);
     }
 
-    /// Handles the end of a quorum round: the learner now has every write that was confirmed before
-    /// the read `token` arrived.
+    /// Handles the confirmation of the linearizable read `token`: the learner now has every write
+    /// that was acknowledged before that read arrived.
     pub(super) fn on_quorum_round_done(&mut self, token: ReadToken, index: Index) {
         if let Some(waiting) = self.reads.on_ready(token, index) {
             self.serve_read(waiting);
@@ -142,9 +146,9 @@ impl Task {
 
     /// Sends the collected replies to the gateways.
     ///
-    /// Faults are checked here instead of when a read arrives, because the learner may have found
-    /// one since then. The reply is then emptied, so the gateway retries over HTTP and gets the
-    /// reason.
+    /// The learner may have found its state to be faulty since a read arrived, so that is checked
+    /// here. A faulty learner sends empty replies, so that the gateway retries over HTTP and gets
+    /// the reason.
     pub(super) fn send_read_replies(&mut self) {
         let learner = LearnerId(self.shared.me.id);
         let epoch = self.learner.epoch();
@@ -190,17 +194,18 @@ impl Task {
         self.reads.waiting() >= waiting_max
     }
 
-    /// Returns whether `lookup` would block this task for too long, or its result would be too long
-    /// for a link. This is also checked before the quorum round, so that a gateway that must retry
-    /// over HTTP does not wait for two rounds.
+    /// Returns whether `lookup` would block this task for too long, or its result would be too
+    /// large for a message between nodes. The gateway must then retry over HTTP. This is also
+    /// checked before the acceptors are asked to confirm the read, so that the gateway does not
+    /// wait for two confirmations.
     fn is_too_long_for_link(&self, lookup: &Lookup) -> bool {
         self.learner
             .log()
             .is_some_and(|log| !log.store().is_short(lookup, SHORT_RESPONSE_BYTES_MAX))
     }
 
-    /// Starts a quorum round for `read`, which is served once the round has ended and the index
-    /// `after` is delivered.
+    /// Asks a quorum of acceptors to confirm that the learner is up to date, and queues `read`. The
+    /// read is served after that confirmation, once the index `after` is delivered.
     fn queue_for_quorum_round(&mut self, now: Instant, after: Index, read: Read) {
         let input = self.reads.push_linearizable(after, WaitingRead { read, since: now });
         self.learner.step(now, input, &mut self.out);
@@ -217,7 +222,8 @@ impl Task {
                 match asker {
                     Asker::Handler(reply) => send_reply(reply, Ok(plan)),
                     // With authentication enabled, only a gateway that enforces permissions may
-                    // read. It can declare that only over HTTP, so decline reads over links.
+                    // read. A gateway can declare this only in an HTTP request, so decline the
+                    // read, which makes the gateway retry over HTTP.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline_read(asker),
                     Asker::Gateway { gateway, number } => {
                         self.unsent_read_replies.push(
@@ -230,7 +236,8 @@ impl Task {
             Read::Lookup(lookup, gateway, number) => {
                 let log = self.learner.log().filter(|_| !self.is_too_long_for_link(&lookup));
                 let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
-                // A long result needs a memory budget, which only HTTP responses have.
+                // Omit a large result, so that the gateway retries over HTTP. Only HTTP responses
+                // have a memory budget for large results.
                 let body = found.filter(|found| found.len() <= SHORT_RESPONSE_BYTES_MAX);
                 self.unsent_read_replies.push(gateway, ReadPage { number, body });
             }

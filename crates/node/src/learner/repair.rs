@@ -53,8 +53,8 @@ impl Task {
     }
 
     /// Reads the values from `from` through `last` on a blocking thread, and sends them to the
-    /// learner `to`. Does nothing if too many reads are running, because that learner repeats its
-    /// request.
+    /// learner `to`. Does nothing if too many reads are running. That is safe, because `to` repeats
+    /// its request.
     fn send_values(&self, to: LearnerId, from: Index, last: Index) {
         let Ok(permit) = self.log_read_permits.clone().try_acquire_owned() else { return };
         let shared = self.shared.clone();

@@ -21,8 +21,8 @@ use super::{
 use crate::inbox::Input;
 use crate::{Shared, disk};
 
-/// How many bytes of another learner's log are fetched without a pause. A busy cluster writes this
-/// much in seconds, and fetching it takes a few tenths of a second.
+/// How many bytes of another learner's log are fetched before the fetching is throttled. A busy
+/// cluster writes this much in seconds, and fetching it takes a few tenths of a second.
 const UNTHROTTLED_FETCH_BYTES: usize = 32 << 20;
 
 /// Opens the directory, and starts the task and the thread that writes the log.
@@ -88,8 +88,9 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
 }
 
 impl Task {
-    /// Initializes the task and the published state for a learner that was just loaded from a log
-    /// with these `marks`.
+    /// Resets this task's fields, and the state that readers see, to match `self.learner`. Call
+    /// this whenever the learner was just loaded from disk. `marks` are the positions of slots in
+    /// the log's files.
     pub(super) fn initialize(&mut self, marks: Vec<Mark>) {
         self.learner.offer_current_state(self.message_bytes_max());
         self.learner.keep_revisions(self.shared.config().etcd.history_revisions.unwrap_or(0));

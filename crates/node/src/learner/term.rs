@@ -8,8 +8,9 @@ use paxosd_core::types::{Instant, LearnerId, Role};
 use super::Task;
 
 impl Task {
-    /// Sends the term to all client nodes if an announcement is due. Call this before the replies
-    /// of a turn are sent, so that no reply arrives before its term.
+    /// Sends the current term, which etcd's API reports in each response, to all client nodes if an
+    /// announcement is due. Call this before sending replies, so that a client node learns the term
+    /// first.
     pub(super) fn announce_term(&mut self, now: Instant) {
         let term = self.learner.log().map_or(Term::FIRST, StateMachine::term);
         if !self.term_announcer.announces(now, term) {

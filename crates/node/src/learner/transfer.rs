@@ -17,8 +17,9 @@ use crate::inbox::Input;
 pub(super) struct Transfers {
     /// The learners for which a read is running. A repeated request from one of them is ignored.
     learners_being_served: BTreeSet<LearnerId>,
-    /// For each running read of the current state, the channel on which its thread returns the
-    /// borrowed stream.
+    /// A thread that sends the current state to another learner borrows the stream that encodes
+    /// that state. This holds, by receiving learner, the channel on which the thread gives the
+    /// stream back.
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
 }
 
@@ -56,8 +57,9 @@ impl Task {
         });
     }
 
-    /// Reads a part of a snapshot on a blocking thread, and sends it to the learner `to`. The part
-    /// comes from a stream of the current state, or from the snapshot at the start of the log.
+    /// Reads a part of a snapshot on a blocking thread, and sends it to the learner `to`. The
+    /// snapshot is either the current state, encoded on demand, or the stored snapshot at which the
+    /// log begins.
     pub(super) fn read_and_send_snapshot_part(&mut self, to: LearnerId, part: SnapshotPart) {
         if !self.transfers.learners_being_served.insert(to) {
             return;
@@ -105,7 +107,8 @@ impl Task {
         });
     }
 
-    /// Records that the read for the learner `to` has finished, and returns its stream to the core.
+    /// Records that the disk read for the learner `to` has finished. If the read has borrowed the
+    /// stream that encodes the current state, gives that stream back to `self.learner`.
     pub(super) fn on_read_finished(&mut self, to: LearnerId) {
         self.transfers.learners_being_served.remove(&to);
         if let Some(mut lent) = self.transfers.lent_streams.remove(&to) {
@@ -113,8 +116,9 @@ impl Task {
         }
     }
 
-    /// If `part` belongs to a transfer of the current state, borrows that transfer's stream from
-    /// the core. Also returns the channel on which to give it back.
+    /// If the learner `to` is fetching the current state and not a stored snapshot, borrows the
+    /// stream that encodes that state from `self.learner`. Also returns the channel on which to
+    /// give it back.
     fn borrow_stream(
         &mut self,
         to: LearnerId,

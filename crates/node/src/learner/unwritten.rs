@@ -10,6 +10,7 @@ use super::log_writer::memory_bytes_of;
 /// When this many bytes are unwritten, the learner stops delivering slots.
 const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 
+/// Delivered entries that are not in the log on disk yet. On a full disk, they wait here.
 #[derive(Debug, Default)]
 pub(super) struct UnwrittenEntries {
     /// A new epoch, which must be written before the entries.
@@ -22,7 +23,7 @@ impl UnwrittenEntries {
         memory_bytes_of(&self.entries) >= UNWRITTEN_BYTES_MAX
     }
 
-    /// Writes the epoch, if there is one and the disk has the space.
+    /// Writes the pending epoch to `log`, if there is one and the disk has space for it.
     pub(super) fn write_epoch(
         &mut self,
         mut log: LogFile<Segments>,

@@ -12,42 +12,47 @@ use tokio::sync::mpsc;
 
 use super::Task;
 
-/// The maximum number of channels of a hub. Each client node has at most two.
+/// The maximum number of open channels from client nodes to a learner's watch hub. Each client node
+/// has at most two.
 const CHANNELS_MAX: usize = 512;
 
-/// The maximum number of message batches that may wait in a channel. A channel that exceeds it is
-/// closed. The bytes of the events are limited separately, by credit.
+/// The maximum number of message batches that may wait in a channel to a client node. A channel
+/// that exceeds it is closed. The bytes of the watch events are limited separately, by flow
+/// control.
 pub(crate) const QUEUED_HUB_BATCHES_MAX: usize = 1 << 16;
 
-/// The maximum number of changes that one turn reads from the history, unless it runs on another
-/// thread.
+/// The maximum number of key changes that the learner reads from the history at once for watches.
+/// The limit does not apply when the learner does this work on another thread.
 pub(super) const CHANGES_PER_TURN: usize = 10_000;
 
-/// A channel to a hub. Dropping `messages` closes it.
+/// A client node's channel to the hub, which serves a learner's watches. Dropping `messages` closes
+/// the channel.
 #[derive(Debug)]
 pub struct HubChannel {
     /// The channel's id, for [`Call::ToHub`](super::Call::ToHub).
     #[doc(hidden)]
     pub id: ChannelId,
-    /// The hub's messages, in one batch per turn.
+    /// The messages that the hub sends to the client node, in batches.
     #[doc(hidden)]
     pub messages: mpsc::Receiver<Vec<FromHub>>,
 }
 
-/// The hub of a learner, with its channels.
+/// The hub, which serves a learner's watches, and its channels to the client nodes.
 pub(super) struct Watches {
     hub: Hub,
+    /// The effects that `hub` has produced, and that are not carried out yet.
     out: Vec<Effect>,
     channels: BTreeMap<ChannelId, ChannelSender>,
     last_channel_id: ChannelId,
-    /// Whether a watch waits for more changes than the last turn could read.
+    /// Whether a watch needs more changes from the history than `CHANGES_PER_TURN` allows. The
+    /// learner then continues on another thread, without that limit.
     pub(super) needs_long_turn: bool,
 }
 
-/// The hub's end of a channel to a client node.
+/// The sending end of a channel that carries watch messages to a client node.
 struct ChannelSender {
     to: mpsc::Sender<Vec<FromHub>>,
-    /// The messages of this turn.
+    /// The messages that `flush_channels` will send as one batch.
     unsent_messages: Vec<FromHub>,
 }
 
@@ -63,6 +68,7 @@ impl Watches {
         }
     }
 
+    /// Passes `input` to the hub, which serves the watches, and collects its effects.
     pub(super) fn step(&mut self, input: Input) {
         self.hub.step(input, &mut self.out);
     }
@@ -89,8 +95,8 @@ impl Watches {
         self.hub.deadline()
     }
 
-    /// Sends the messages of this turn, and closes channels that are full. Returns whether the hub
-    /// requests a quorum round.
+    /// Sends the pending watch messages, and closes channels that are full. Returns whether the hub
+    /// wants a quorum of acceptors to confirm that the learner is up to date.
     fn flush_channels(&mut self) -> bool {
         let mut wants_round = false;
         for effect in self.out.drain(..) {
@@ -119,11 +125,12 @@ impl Watches {
 }
 
 impl Task {
-    /// Lets the hub send its events, reading at most `changes_max` changes from the history.
+    /// Sends the pending events to the watches, reading at most `changes_max` changes from the
+    /// history.
     ///
-    /// Call this after [`Task::perform_effects`], so that the hub has seen every change in the
-    /// store. Returns `true` if the hub has started a quorum round, whose effects the caller must
-    /// carry out.
+    /// Call this after [`Task::perform_effects`], so that the watch hub has seen every change in
+    /// the store. Returns `true` if this has asked the acceptors to confirm that the learner is up
+    /// to date. The caller must then carry out the learner's new effects.
     pub(super) fn serve_watches(&mut self, now: Instant, changes_max: usize) -> bool {
         let watches = &mut self.watches;
         if self.published.fault.borrow().is_some() {

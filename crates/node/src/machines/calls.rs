@@ -24,7 +24,7 @@ use crate::proposer::ProposerHandle;
 /// The path at which a proposer accepts a [`CallRequest`].
 pub const PATH: &str = "/members/machines";
 
-/// How often a running call is polled.
+/// How often the proposer is polled for the result of a running membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause between two attempts to find the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -42,8 +42,8 @@ pub struct CallRequest {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallResponse {
-    /// The epoch after the call. It is `None` if the cluster has no table of machines, and the call
-    /// has changed nothing.
+    /// The epoch after the membership request, or why it was refused. `Ok(None)` means that the
+    /// request changed nothing, and that the cluster's log has no table of machines yet.
     pub result: Result<Option<TableEpoch>, CallRefusal>,
     /// Whether a leader may have proposed the change.
     pub has_begun: bool,
@@ -83,8 +83,8 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
     not_leader_response(has_begun)
 }
 
-/// Sends `request` to `leader` once. A failure after which the leader may have received the request
-/// sets `has_begun`.
+/// Sends `request` to `leader` once. If this fails but the leader may have received the request,
+/// the response has `has_begun` set.
 async fn send_to_leader(
     shared: &Shared,
     leader: NodeId,
@@ -124,11 +124,14 @@ async fn until_leader_replaced(shared: &Shared, leader: NodeId) {
     }
 }
 
+/// Returns the response for a request that no leader has decided. `has_begun` says whether a leader
+/// may have proposed the change.
 const fn not_leader_response(has_begun: bool) -> CallResponse {
     CallResponse { result: Err(CallRefusal::NotLeader), has_begun }
 }
 
-/// Runs a call at this node's proposer until it is decided. Returns `None` if the node is stopping.
+/// Runs a membership request at this node's proposer until it is decided. Returns `None` if the
+/// node is stopping.
 pub async fn run_here(
     (shared, proposer, gossip): (&Shared, &ProposerHandle, &GossipHandle),
     CallRequest { call, has_begun }: CallRequest,
@@ -152,9 +155,9 @@ pub async fn run_here(
     }
 }
 
-/// If the cluster has no table of machines yet, returns its initial table. That is the list of
-/// machines in this node's configuration file, provided that most voting machines have the same
-/// list.
+/// Returns the first table of machines to store in the cluster's log, or `None` if the log already
+/// has one. The table is built from this node's configuration file, and only if most voting
+/// machines list the same machines.
 async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
     let epoch = shared.epoch.borrow().clone().filter(|epoch| epoch.machines.is_none())?;
     let file = shared.config().lines()?;
@@ -162,8 +165,8 @@ async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<
     first_table(&epoch, (&file, MachineConfig::id_groups()), &view.published(MACHINES_KEY))
 }
 
-/// Returns the fingerprint of the nodes' shared key if `call` may expose that key outside the
-/// cluster.
+/// Returns the fingerprint of the secret key with which the nodes authenticate each other, if the
+/// membership request `call` may expose that key outside the cluster.
 ///
 /// A removed machine keeps the key. And before `auth enable`, any caller can add or move a machine,
 /// and so obtain the key.
@@ -182,8 +185,8 @@ fn exposed_key_fingerprint(shared: &Shared, call: &MemberCall) -> Option<u32> {
     guard.keys.as_ref()?.fingerprints().next().filter(|_| is_exposed)
 }
 
-/// Returns why the machine address in `call` is unusable, or `None` if it is usable. An address
-/// that another member already has is left for the leader to refuse.
+/// Returns why the machine address in `call` is unusable, or `None` if it is usable. Also returns
+/// `None` if another member already has the address, because the leader refuses that case itself.
 pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
     let config = shared.config();
     let from_file = || Some(Table::of_file(&config.lines()?, MachineConfig::id_groups()));

@@ -29,8 +29,8 @@ impl KnownEpoch {
     }
 }
 
-/// Handles another machine's request, and returns this machine's epoch. `proven` is the sender's
-/// epoch, if the sender has authenticated as a node.
+/// Handles another machine's request to exchange epochs, and returns this machine's epoch. `proven`
+/// is the sender's epoch, if the sender has authenticated as a node.
 pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     if let Some(theirs) = proven {
         shared.update_membership_state(|life, own| life.on_proven_peer(own, theirs.epoch()));
@@ -38,8 +38,8 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     KnownEpoch::of(shared)
 }
 
-/// Once a second, exchanges epochs with the machines that have no link. Returns at once unless this
-/// node shares the ports of a machine.
+/// Once a second, exchanges epochs over HTTP with the machines to which this node has no link.
+/// Returns at once if this node has its own ports, and does not share those of a machine.
 pub(super) async fn exchange_epochs_periodically(shared: &Shared) -> Option<()> {
     let own = shared.config().sharing_machine(&shared.me.name)?.number();
     loop {
@@ -47,8 +47,9 @@ pub(super) async fn exchange_epochs_periodically(shared: &Shared) -> Option<()> 
         let mut others = shared.config().lines().unwrap_or_default();
         others.retain(|machine| machine.number != own);
         let lacks_link = |machine: &Machine| !shared.peers.is_up(machine.proposer().node());
-        // If this node is cut off or has no link at all, it may have been removed, so ask every
-        // machine. Otherwise ask only those without a link, and only if there is a table.
+        // If this node reaches no leader or has no link at all, it may have been removed, so ask
+        // every machine. Otherwise ask only the machines without a link, and only if the cluster's
+        // log has a table of machines.
         if !shared.is_cut_off() && !others.iter().all(lacks_link) {
             let has_table = shared.member_table.borrow().is_some();
             others.retain(|machine| has_table && lacks_link(machine));

@@ -34,10 +34,12 @@ use crate::audit::Origin;
 /// The path at which a proposer accepts a [`JoinRequest`].
 pub const PATH: &str = "/members/join";
 
-/// The path at which the new machine serves its [`proof`], and accepts a [`KeyDelivery`].
+/// The path at which a joining machine can be called back. There it serves the hash of its secret
+/// ([`proof`]), and accepts a [`KeyDelivery`].
 pub const CHECK_PATH: &str = "/peer/joining";
 
-/// How long each of the two calls at the leader may take.
+/// The timeout for each of the two requests that a join sends to the leader: to read the table of
+/// machines, and to record the start.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum length of a member name in etcd's API. It is limited because every epoch contains
@@ -51,7 +53,8 @@ pub struct JoinRequest {
     pub number: Option<u64>,
     /// The machine's member name in etcd's API.
     pub name: Option<String>,
-    /// A random text, by which the member recognizes this process when it calls back.
+    /// A random secret. The member calls the joining machine back, and recognizes this process by
+    /// the secret.
     pub secret: String,
 }
 
@@ -61,9 +64,9 @@ pub enum JoinResponse {
     /// The machine is admitted. The fields are the current epoch, and the machine's number in that
     /// epoch's table of machines.
     Welcome(TableEpoch, u64),
-    /// The member knows no table of machines. The string is the name of its cluster.
+    /// The responding member knows no table of machines. The string is the name of its cluster.
     NoTable(String),
-    /// The table has no entry for the machine.
+    /// The cluster's table of machines has no entry for the joining machine.
     NotAdded,
     /// The join has failed for this reason, but may succeed later.
     NotNow(String),
@@ -73,18 +76,20 @@ pub enum JoinResponse {
 #[expect(missing_debug_implementations, reason = "it holds secrets")]
 pub struct KeyDelivery {
     pub secret: String,
-    /// The text of the file with the nodes' keys.
+    /// The contents of the file with the secret keys by which the nodes authenticate each other.
     pub keys: String,
 }
 
 impl JoinRequest {
+    /// Finds the joining machine in `table`: by its number if the request has one, or else by its
+    /// address.
     fn entry_in<'t>(&self, table: &'t Table) -> Option<&'t Entry> {
         self.number.map_or_else(|| table.at(&self.address), |number| table.numbered(number))
     }
 }
 
-/// Returns the hash of `secret`. It proves that the listener knows the secret, without revealing
-/// it.
+/// Returns the hash of `secret`. A joining machine serves this hash when it is called back, to
+/// prove that it knows the secret without revealing it.
 #[must_use]
 pub fn proof(secret: &str) -> String {
     STANDARD.encode(hash(secret.as_bytes()))
@@ -122,8 +127,8 @@ async fn verify_and_admit(
     {
         return Ok(JoinResponse::Welcome(TableEpoch::of(&member_table), entry.machine.number));
     }
-    // Confirm the entry with the leader: this node's table may be stale, and have a removed machine
-    // at this address.
+    // Confirm the entry with the leader. This node's table of machines may be stale, and may still
+    // list a removed machine at this address.
     let mut epoch = call_leader(shared, MemberCall::Read).await?;
     if request.entry_in(epoch.table()) != Some(entry) {
         return Err("the members have just changed".to_owned());
@@ -135,16 +140,17 @@ async fn verify_and_admit(
     Ok(JoinResponse::Welcome(epoch, entry.machine.number))
 }
 
-/// Runs `call` at the leader, and returns the resulting epoch with its table.
+/// Runs the membership request `call` at the leader, and returns the resulting epoch, which has the
+/// table of machines.
 async fn call_leader(shared: &Shared, call: MemberCall) -> Result<TableEpoch, String> {
     let epoch =
         ask_leader(shared, call, CALL_TIMEOUT).await.result.map_err(|error| error.to_string())?;
     epoch.ok_or_else(|| "the leader has no table of machines".to_owned())
 }
 
-/// Sends the nodes' shared key to the new machine, if the cluster was started with etcd's flags and
-/// has no TLS. A member that was added with etcd's tools has no token, so without TLS it has no
-/// credentials yet.
+/// Sends the secret key with which the nodes authenticate each other to the new machine. This is
+/// needed only if the cluster was started with etcd's flags and has no TLS: a member that was added
+/// with etcd's tools has no token, so without TLS it has no credentials at all.
 async fn send_node_key_if_needed(
     shared: &Shared,
     entry: &Entry,

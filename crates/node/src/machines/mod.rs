@@ -34,7 +34,8 @@ use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 use super::start::client_limits;
 
-/// The path at which a learner accepts an epoch from a machine that it may not know.
+/// The path at which a learner accepts a newer epoch. The sender may be a machine that the learner
+/// does not know yet.
 pub const EPOCH_PATH: &str = "/peer/epoch";
 
 /// How long another machine may take for a short response.
@@ -43,12 +44,13 @@ const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// After a machine has acknowledged an epoch, the same epoch is not sent to it again for this long.
 const EPOCH_RESEND_PAUSE: Duration = Duration::from_secs(30);
 
-/// How long one attempt to apply an edit may take.
+/// The timeout for one attempt to apply a change of the machines in the configuration file.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The event kind under which changes of the machines are logged.
 const EVENT_KIND: &str = "machines";
 
+/// On a proposer, starts the task that maintains this machine's copy of the table of machines.
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role != Role::Proposer {
         return;
@@ -70,8 +72,9 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     });
 }
 
-/// Gossips which machines this machine lists, whenever its member table or configuration changes.
-/// The other proposers need this to confirm an edit.
+/// Gossips this machine's view of the cluster's machines, whenever its table of machines or its
+/// configuration changes. The other proposers need it to see whether most machines have the same
+/// edit in their configuration files.
 async fn publish_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut member_tables = shared.member_table.subscribe();
     let mut configs = shared.config_changes();
@@ -89,8 +92,8 @@ async fn publish_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> 
     }
 }
 
-/// Saves each change of the local member table to disk, and announces each new epoch to this
-/// machine's nodes once they have all started.
+/// Saves each change of this machine's copy of the table of machines to disk. Also announces each
+/// new epoch to this machine's nodes, once they have all started.
 async fn save_and_announce_member_table(shared: &Shared) -> Option<()> {
     let mut member_tables = shared.member_table.subscribe();
     let mut announced = None;
@@ -123,9 +126,11 @@ async fn save_and_announce_member_table(shared: &Shared) -> Option<()> {
     }
 }
 
-/// Once a second, probes the new addresses of moving machines, and sends the current epoch to
-/// machines that report an older one. Such a machine may have been down for so long that it knows
-/// no current member to ask.
+/// Once a second, does two things:
+///
+/// - Checks whether machines that are changing their address respond at the new address.
+/// - Sends the current epoch to machines that report an older one. Such a machine may have been
+///   down for so long that it knows no current member to ask.
 async fn probe_moving_and_update_outdated(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     // When each machine acknowledged an epoch, by machine number and epoch number.
     let mut acknowledged = BTreeMap::<(u64, u64), Instant>::new();
@@ -157,8 +162,8 @@ async fn send_epoch(
     member_table: &LocalMemberTable,
     machine: &Machine,
 ) -> Option<u64> {
-    // Do not identify this node in the request, because the receiver would refuse a node that its
-    // outdated table does not list.
+    // Do not identify this node in the request. The receiver's table of machines is outdated, and
+    // it would refuse a node that it does not know.
     let client = client_without_node_key(shared).showing(shared.access.bearer());
     let path = format!("/learner{EPOCH_PATH}");
     let body = json!({ "epoch": TableEpoch::of(member_table) });
@@ -198,9 +203,9 @@ async fn probe_new_address(
     Some(())
 }
 
-/// Asks the leader to apply the edit in this machine's configuration file, once most machines have
-/// the same edit. On the leader, also completes the moves of machines that have arrived at their
-/// new addresses.
+/// When the machines in the configuration file were edited, asks the leader to apply the edit, once
+/// most machines have the same edit. On the leader, also completes the address change of each
+/// machine that responds at its new address.
 async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut last_refusal = None;
     loop {
@@ -227,15 +232,15 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     }
 }
 
-/// Waits about a second, and returns the local member table. If the cluster has no table yet, waits
-/// for one, so that the callers do not wake up needlessly.
+/// Waits about a second, and returns this machine's copy of the table of machines. If the cluster
+/// has no such table yet, waits for one, so that polling loops do not wake up needlessly.
 async fn poll_member_table(shared: &Shared) -> Option<LocalMemberTable> {
     sleep_until_next_second().await;
     shared.member_table.subscribe().wait_for(Option::is_some).await.ok()?.clone()
 }
 
-/// Creates an HTTP client that does not send the nodes' key, for an address at which any process
-/// may be listening.
+/// Creates an HTTP client that does not send the secret key with which nodes authenticate each
+/// other. Use it for an address at which any process may be listening.
 fn client_without_node_key(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }

@@ -27,8 +27,8 @@ pub fn table(shared: &Shared) -> Option<TableReport> {
     Some(TableReport { epoch: member_table.epoch().number(), machines, settings, void_line })
 }
 
-/// Returns the edit that this proposer's configuration file contains and the table does not include
-/// yet.
+/// Returns the changes of the machines that this proposer's configuration file requests, and that
+/// the cluster has not applied yet.
 pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
     let member_table = shared.member_table().filter(|member_table| {
         !member_table.edit().is_empty() && shared.me.role == Role::Proposer
@@ -50,8 +50,8 @@ pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<Pend
     Some(edit)
 }
 
-/// Returns how many acceptors and learners are waiting to join, move or leave. Each machine has one
-/// of each.
+/// Returns how many acceptors and learners are waiting to join, change their address or leave. Each
+/// machine counts twice, because it runs one acceptor and one learner.
 pub(super) fn pending_node_count(member_table: &LocalMemberTable) -> usize {
     let waiting = member_table
         .table()

@@ -15,20 +15,24 @@ use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+/// The file in a learner's directory that keeps the archivers' progress reports across restarts.
 const REPORTS_FILE: &str = "archives.json";
 
-/// The file that stores the time up to which archivers' reports are retired, which means ignored.
+/// The file that stores a cutoff time. The archivers' progress reports up to that time are ignored,
+/// because an operator has retired the archive.
 const RETIREMENT_TIME_FILE: &str = "archives-retired";
 
-/// The maximum number of archive URLs that a learner remembers, and the maximum length of each.
+/// The maximum number of archive URLs that a learner remembers.
 const ARCHIVE_URLS_MAX: usize = 8;
+/// An archive URL is truncated to this many characters.
 const URL_CHARS_MAX: usize = 1024;
 
 /// For each archive URL, the time up to which the archive is complete, in milliseconds since 1970,
 /// and its last slot.
 type ReportsByUrl = BTreeMap<String, (u64, u64)>;
 
-/// The reports of archivers, and their gauges.
+/// The progress reports of archivers, the processes that continuously back up the log, and the
+/// gauges that show them.
 #[derive(Debug, Clone, Default)]
 pub struct ArchiveMetrics {
     last_archived_slot: Gauge<u64, AtomicU64>,
@@ -59,9 +63,9 @@ impl ArchiveMetrics {
         *self.file.lock() = Some(dir.join(REPORTS_FILE));
     }
 
-    /// Writes an initial archiver report into `dir`, the directory of a learner that was just
-    /// restored from an archive. The report says that the archive is complete as of `now_ms`.
-    /// Without it, an archiver that never starts would go unnoticed.
+    /// Writes an initial progress report of an archiver into `dir`, the directory of a learner that
+    /// was just restored from an archive. The report says that the archive is complete as of
+    /// `now_ms`. If no archiver starts afterwards, this report grows old, so operators notice.
     #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
@@ -103,8 +107,8 @@ impl ArchiveMetrics {
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
-    /// Discards all archiver reports so far, and ignores them if they are gossiped again. An
-    /// archiver that is still running will send a new report.
+    /// Discards all progress reports that archivers have sent so far, and ignores them if they are
+    /// gossiped again. An archiver that is still running will send a new report.
     #[doc(hidden)]
     pub fn retire(&self, now_ms: u64) {
         let [complete_ms, ..] = self.summary();
@@ -112,14 +116,14 @@ impl ArchiveMetrics {
     }
 
     /// Returns the summary that is gossiped to other learners: the time and the slot of the newest
-    /// report, and the time of the last retirement.
+    /// archiver report, and the time up to which reports are ignored.
     pub(crate) fn summary(&self) -> [u64; 3] {
         let (complete_ms, slot) = self.reports.lock().values().max().copied().unwrap_or_default();
         [complete_ms, slot, self.reports_ignored_through_ms.load(Ordering::Relaxed)]
     }
 
-    /// Merges the summary of another learner. Times that are still in the future by this node's
-    /// clock are ignored.
+    /// Merges the summary of archiver reports that another learner has gossiped. Times that are
+    /// still in the future by this node's clock are ignored.
     pub(crate) fn on_summary(&self, [complete_ms, slot, retired_ms]: [u64; 3], now_ms: u64) {
         if retired_ms <= now_ms {
             self.discard_reports_through(retired_ms);
@@ -163,7 +167,7 @@ impl ArchiveMetrics {
             .fetch_max(now_ms.saturating_sub(age_ms) / 1000, Ordering::Relaxed);
     }
 
-    /// The newest report.
+    /// Returns the newest progress report of any archiver, if there is one.
     #[must_use]
     pub fn newest(&self, now_ms: u64) -> Option<Archived> {
         let complete_as_of_s = Some(self.complete_as_of_s.get()).filter(|at| *at > 0)?;

@@ -8,7 +8,8 @@ use prometheus_client::registry::Registry;
 use super::{CERTIFICATE_EXPIRY_METRIC, DurationHistogram, Metrics};
 
 impl Metrics {
-    /// The few metrics that surveys use.
+    /// Returns the few metrics that a survey, which collects the status of all nodes, needs from
+    /// this node.
     #[doc(hidden)]
     #[must_use]
     pub fn measured(&self) -> Measured {
@@ -25,8 +26,8 @@ impl Metrics {
         }
     }
 
-    /// Returns the metrics of `measured` in the format of [`Metrics::text`], which the surveys of
-    /// older releases read.
+    /// Returns the same few metrics as `measured`, but in the text format of [`Metrics::text`].
+    /// Older releases need this format when they collect the cluster's status.
     #[must_use]
     pub fn brief(&self) -> String {
         let mut registry = Registry::with_prefix("paxosd");

@@ -16,6 +16,7 @@ pub(super) struct DurationHistogram(Arc<Mutex<BucketCounts>>);
 
 #[derive(Debug)]
 struct BucketCounts {
+    /// The sum of all observed durations, in seconds.
     sum: f64,
     /// Each bucket's upper bound in seconds, and its non-cumulative count. The last bound is
     /// infinite.
@@ -65,15 +66,17 @@ impl EncodeMetric for DurationHistogram {
     }
 }
 
-/// The durations of the last two syncs, and the age of the running one. Clones share this state.
+/// The durations of the last two disk syncs, and the start of the sync that is running. Clones
+/// share this state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSyncs(Arc<Mutex<SyncTimes>>);
 
 #[derive(Debug, Default)]
 struct SyncTimes {
     last_two_durations: [Duration; 2],
+    /// When the last sync ended.
     ended_at: Option<Instant>,
-    /// When the running journal turn began, if there is one.
+    /// When the journal began the write and sync that is still running, if there is one.
     running_since: Option<Instant>,
 }
 
@@ -94,8 +97,9 @@ impl LastSyncs {
         self.0.lock().running_since = since;
     }
 
-    /// Estimates the current duration of a sync: the faster of the last two if they are recent, or
-    /// the age of a hanging sync if that is longer.
+    /// Estimates how long a disk sync currently takes. That is the duration of the faster of the
+    /// last two syncs, if they are recent. If a running sync has been hanging for longer, returns
+    /// its age instead.
     pub(super) fn estimated_sync_duration(&self) -> Duration {
         let last = self.0.lock();
         let hanging = last

@@ -62,9 +62,9 @@ async fn etcd_gauge_values(
     if let Some(status) = (Roles { learner, ..Roles::default() }).learner_status().await
         && let Some(usage) = status.keys_usage
     {
-        // Report committed and applied as equal, because a learner applies a slot as soon as it
-        // knows that it is chosen. Report both sizes as equal, because a store in memory has no
-        // fragmentation.
+        // Report etcd's committed and applied counts as equal, because a learner applies a slot as
+        // soon as it knows that the slot is chosen. Report the total size and the size in use as
+        // equal, because a store in memory has no fragmentation.
         let slot = status.delivered_slot.get();
         let bytes = usage.bytes + usage.history_bytes;
         gauges.extend([

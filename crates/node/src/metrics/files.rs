@@ -7,7 +7,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// A gauge of the file report: its name, its help text, and the function that computes its value.
+/// A gauge that is computed from a `FileReport`: its name, its help text, and the function that
+/// computes its value.
 type ReportGauge = (&'static str, &'static str, fn(&FileReport) -> u64);
 
 const REPORT_GAUGES: [ReportGauge; 5] = [

@@ -9,6 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+/// The labels of a metric, as `COUNT` pairs of name and value.
 type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
 /// The names of gRPC's status codes, by their numbers.
@@ -19,8 +20,8 @@ const STATUS_CODE_NAMES: [&str; 17] = [
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
 ];
 
-/// The calls whose series exist before their first use, so that the dashboard's sums and rates are
-/// never empty.
+/// The gRPC methods whose time series are created before their first call, so that sums and rates
+/// on etcd's dashboard are never empty.
 const COMMON_RPCS: [Rpc; 6] =
     [Rpc::Range, Rpc::Put, Rpc::DeleteRange, Rpc::Txn, Rpc::Watch, Rpc::LeaseKeepAlive];
 

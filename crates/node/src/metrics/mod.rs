@@ -77,11 +77,12 @@ struct NameLabels {
 struct ConfigMetrics {
     reloads: Family<ResultLabels, Counter>,
     settings_awaiting_restart: Gauge,
+    /// Whether the node has rejected the changed configuration file: 1 or 0.
     is_file_refused: Gauge,
     pending_member_changes: Gauge,
     /// An info metric whose label is the digest of the configuration in use.
     running_digest: Family<DigestLabels, Gauge>,
-    /// The digest of the configuration in use, in a form that surveys can read.
+    /// The digest of the configuration in use, kept as a string for the node's status report.
     digest: watch::Sender<Option<String>>,
 }
 
@@ -93,13 +94,18 @@ pub struct Metrics {
     command_outcomes: Family<ResultLabels, Counter>,
     commit_durations: DurationHistogram,
     read_wait_durations: DurationHistogram,
+    /// How long the journal takes to handle, write and sync one batch of requests or entries.
     journal_turn_durations: DurationHistogram,
     disk_sync_durations: DurationHistogram,
     last_syncs: LastSyncs,
+    /// The round-trip times from this proposer to the acceptors.
     round_trips: RoundTrips,
+    /// How long the gateway's writes in flight take. `None` unless further writes wait behind them.
     write_backlog_duration: watch::Sender<Option<Duration>>,
+    /// How many requests or entries share one sync of the journal.
     records_per_journal_turn: Histogram,
     dropped_messages: Counter,
+    /// Counts writes of keys that were not applied again, because of their idempotency key.
     deduplicated_key_writes: Counter,
     leader_changes: Counter,
     watches: WatchMetrics,
@@ -111,10 +117,10 @@ pub struct Metrics {
     grpc: GrpcMetrics,
 }
 
-/// The name of the certificate expiry metric, which surveys read too.
+/// The name of the certificate expiry metric. It is a constant because `brief` registers it too.
 const CERTIFICATE_EXPIRY_METRIC: &str = "certificate_expiry_timestamp_seconds";
 
-/// Gauges that are set just before they are shown.
+/// Gauges that are set just before each scrape of `/metrics`.
 #[derive(Debug, Clone, Default)]
 pub struct Gauges {
     /// Whether a leader is known: 1 or 0.
@@ -127,8 +133,8 @@ pub struct Gauges {
     pub ballot_round: Gauge<u64, AtomicU64>,
     /// All slots through this one are chosen.
     pub chosen_through_slot: Gauge<u64, AtomicU64>,
-    /// Deprecated, because on a learner a single vote raises it, although the slot is not chosen
-    /// yet.
+    /// Deprecated: use `chosen_through_slot` or `seen_slot`. On a learner, a single vote raises
+    /// this gauge, although the slot is not chosen yet.
     pub chosen_slot: Gauge<u64, AtomicU64>,
     /// The highest slot that a learner has seen a vote or proposal for.
     pub seen_slot: Gauge<u64, AtomicU64>,
@@ -162,12 +168,14 @@ pub struct Gauges {
     pub credentials_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
-    /// Whether this node's machine was removed, or has formed a second cluster: 1 or 0.
+    /// Whether this node's machine refuses all callers: 1 or 0. It does so if it was removed from
+    /// the cluster, or has formed a second cluster by mistake.
     #[doc(hidden)]
     pub refuses_callers: Gauge,
     /// How many nodes this node reaches only through a relay.
     pub detours: Gauge<u64, AtomicU64>,
-    /// The highest share of a limit that callers use, in percent.
+    /// The highest usage, in percent, among the limits on connections and on the memory for
+    /// watches.
     #[doc(hidden)]
     pub limit_used: Gauge<u64, AtomicU64>,
     /// How many users this node's copy of the user table has.
@@ -176,11 +184,16 @@ pub struct Gauges {
     /// The version of this node's copy of the user table.
     #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
+    /// How many refused processes claim the id of an existing node.
     duplicate_processes: Gauge,
+    /// The number of acceptors. Only the leader reports it.
     acceptors: Gauge,
+    /// How many acceptors do not vote, or do not respond to the leader.
     acceptors_missing: Gauge,
     queue_depths: Family<QueueLabels, Gauge>,
+    /// How many other nodes gossip knows.
     members: Gauge,
+    /// How many of the other nodes are up, according to gossip.
     members_alive: Gauge,
     nodes_alive: Family<NameLabels, Gauge>,
 }
@@ -311,13 +324,14 @@ impl Metrics {
         self.read_wait_durations.observe(took.as_secs_f64());
     }
 
-    /// Records when the current journal turn began, so that a hanging sync can be detected.
+    /// Records when the journal began to handle, write and sync a batch, so that a hanging sync can
+    /// be detected.
     pub(crate) fn begin_journal_turn(&self, at: std::time::Instant) {
         self.last_syncs.set_running_since(Some(at));
     }
 
-    /// Records the duration of a journal turn, which handles `records` requests or entries with one
-    /// sync.
+    /// Records how long the journal took to handle, write and sync one batch of `records` requests
+    /// or entries.
     pub fn journal_turn(&self, took: Duration, records: usize) {
         self.last_syncs.set_running_since(None);
         self.journal_turn_durations.observe(took.as_secs_f64());
@@ -393,8 +407,8 @@ impl Metrics {
         self.config.running_digest.get_or_create(&DigestLabels { digest }).set(1);
     }
 
-    /// Counts a changed file that was applied. `waiting` of its settings take effect at the next
-    /// start.
+    /// Counts a changed configuration file that was applied. `waiting` is how many of its settings
+    /// take effect only at the next start.
     pub fn config_applied(&self, digest: u64, waiting: usize) {
         self.config.reloads.get_or_create(&ResultLabels { result: "applied" }).inc();
         self.config.is_file_refused.set(0);
@@ -402,15 +416,15 @@ impl Metrics {
         self.config_runs(digest);
     }
 
-    /// Counts a changed file that was not applied. `result` is "invalid", or "refused" if a running
-    /// node cannot apply the change.
+    /// Counts a changed configuration file that was not applied. `result` is "invalid", or
+    /// "refused" if a running node cannot apply the change.
     pub fn config_refused(&self, result: &'static str) {
         self.config.reloads.get_or_create(&ResultLabels { result }).inc();
         self.config.is_file_refused.set(1);
     }
 
-    /// Sets how many acceptors and learners the configuration file adds or removes without the
-    /// cluster having applied that yet.
+    /// Sets the number of pending member changes: acceptors and learners that the configuration
+    /// file adds or removes, but that the cluster has not added or removed yet.
     pub fn members_pending(&self, count: usize) {
         set_gauge(&self.config.pending_member_changes, count);
     }
@@ -485,7 +499,8 @@ impl Metrics {
 impl ConfigMetrics {
     fn register(&self, registry: &mut Registry) {
         for result in ["applied", "refused", "invalid"] {
-            // Create the series at once, because an alert on an increase needs an initial value.
+            // Create each time series with the value 0 now, because an alert on an increase needs
+            // an initial value.
             drop(self.reloads.get_or_create(&ResultLabels { result }));
         }
         let reloads = self.reloads.clone();

@@ -26,7 +26,7 @@ pub(crate) struct TrafficCounts {
 /// Counters for the protocol messages on the links. Gossip and HTTP calls are not included.
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    /// Locked only to count.
+    /// The traffic with each other node. Locked only briefly, to update or copy the counts.
     by_node: Mutex<BTreeMap<NodeId, TrafficCounts>>,
     round_trips: FamilyByMember<Histogram>,
 }
@@ -39,6 +39,7 @@ impl Default for Traffic {
 }
 
 impl Traffic {
+    /// Calls `add` to update the traffic counts of `node`.
     pub(crate) fn count(&self, node: NodeId, add: impl FnOnce(&mut TrafficCounts)) {
         add(self.by_node.lock().entry(node).or_default());
     }

@@ -15,6 +15,7 @@ struct ReasonLabels {
 #[derive(Debug, Clone, Default)]
 pub struct WatchMetrics {
     watch_count: Gauge,
+    /// How many watches are behind, and still read older revisions from the history.
     catching_up: Gauge,
     ended_by_reason: Family<ReasonLabels, Counter>,
 }

@@ -73,14 +73,17 @@ impl Directory {
 pub struct Peers {
     me: NodeId,
     links: Arc<Links>,
+    /// The nodes of this process, which receive messages in memory instead of over a link.
     neighbours: Arc<Neighbours>,
+    /// The roles and addresses of all other known nodes.
     directory: watch::Receiver<Directory>,
+    /// Routes messages through a third node while the direct link to the leader is down.
     relay: Option<Arc<Relay>>,
 }
 
 impl Peers {
-    /// Sends messages as `me` to the nodes in `directory`: to `neighbours` directly, and to all
-    /// others over `links`.
+    /// Creates a sender for the node `me` that reaches the nodes in `directory`. Messages to
+    /// `neighbours`, the nodes of this process, are passed in memory. All others go over `links`.
     #[must_use]
     pub fn new(
         me: NodeId,
@@ -146,7 +149,8 @@ impl Peers {
         self.relay.as_ref()?.leader()
     }
 
-    /// Runs `step` on the relay state, and sends the messages that it produces.
+    /// Runs `step` on the router that relays messages around broken links, and sends the messages
+    /// that it produces.
     pub(super) fn with_relay_state<T: Default>(
         &self,
         step: impl FnOnce(&mut RelayRouter, Instant, &mut Hops) -> T,
@@ -205,8 +209,8 @@ impl Peers {
         Some(frame)
     }
 
-    /// Returns whether the binary of `node` is too old to read data of the version that `format`
-    /// returns.
+    /// Returns whether `node` runs a version of paxosd that is too old to read the data format that
+    /// `format` returns.
     #[must_use]
     pub fn is_too_old(&self, node: NodeId, format: impl FnOnce() -> FormatVersion) -> bool {
         // Skip computing the format in the common case that no peer runs an older binary.

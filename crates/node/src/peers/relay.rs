@@ -17,13 +17,15 @@ use crate::Shared;
 use crate::clock::Clock;
 use crate::wakeups::{Wakeup, Wakeups};
 
-/// A node's relay state. All its roles and links use it, so it is behind a lock. While nothing is
-/// relayed, only heartbeats take that lock.
+/// A node's state for relaying messages through a third node when a direct link is down. All roles
+/// and links of the node use it, so it is behind a lock. While nothing is relayed, only heartbeats
+/// take that lock.
 #[derive(Debug)]
 pub(crate) struct Relay {
     clock: Clock,
     router: Mutex<RelayRouter>,
-    /// Whether any node is reached through a relay. It lets most messages skip the lock.
+    /// Whether any node is currently reached through a relay. While this is false, most messages
+    /// skip the lock on `router`.
     has_routes: AtomicBool,
 }
 
@@ -33,7 +35,8 @@ impl Relay {
         Self { clock, router: Mutex::new(router), has_routes: AtomicBool::new(false) }
     }
 
-    /// Calls `hop` with a message from this node, and with the next node on its route to `to`.
+    /// Finds the next node on the route from this node to `to`, and calls `hop` with that node and
+    /// the message to send to it.
     pub(super) fn route(
         &self,
         to: NodeId,
@@ -78,8 +81,8 @@ impl Relay {
     }
 }
 
-/// Starts the task that runs the relay's timers, and passes it changes of the peers and the
-/// timeout.
+/// Starts the task that runs the timers for relaying messages. The task also passes changes of the
+/// peers and of the election timeout to the router.
 pub(crate) fn start(shared: &Arc<Shared>) {
     shared.tracker.spawn(run(shared.clone()));
 }

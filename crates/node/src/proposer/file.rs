@@ -19,11 +19,11 @@ use crate::clock::sleep_until_next_second;
 use crate::gossip::{Call, GossipHandle};
 use crate::{Roles, Shared};
 
-/// The gossip key under which a proposer publishes the leader's ballot, if the proposer's file
-/// removes that leader.
+/// The gossip key under which a proposer publishes the leader's ballot, if the proposer's
+/// configuration file no longer lists that leader.
 const REMOVED_LEADER_KEY: &str = "file_removes";
 
-/// The event kind under which the progress of an edit is logged.
+/// The event kind for log entries about a member change that the configuration file requests.
 const EVENT_KIND: &str = "file-members";
 
 /// Returns the acceptors and learners that the configuration file lists.
@@ -34,7 +34,7 @@ pub(super) fn listed_members(config: &Config) -> Members {
     }
 }
 
-/// Returns the plan for the member changes that the file requests and the cluster does not have
+/// Plans the member changes that the configuration file requests and the cluster has not applied
 /// yet, based on what this node currently knows.
 #[doc(hidden)]
 pub async fn plan(
@@ -56,8 +56,8 @@ pub async fn plan(
     file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))
 }
 
-/// Describes `plan` for operators and surveys. Returns `None` if it changes no member, and needs no
-/// confirmation.
+/// Describes `plan` for operators. Returns `None` if the plan changes no member, and does not wait
+/// for other proposers to confirm the configuration file.
 #[doc(hidden)]
 pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(epoch);
@@ -71,8 +71,8 @@ pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingE
     })
 }
 
-/// Returns the edit that this node's file contains and the cluster has not applied yet. Returns
-/// `None` unless this node is a proposer.
+/// Returns the member change that this node's configuration file requests, and that the cluster has
+/// not applied yet. Returns `None` unless this node is a proposer.
 #[doc(hidden)]
 pub async fn pending(shared: &Shared, roles: &Roles, gossip: &GossipHandle) -> Option<PendingEdit> {
     let proposer = roles.proposer.as_ref()?;
@@ -80,7 +80,8 @@ pub async fn pending(shared: &Shared, roles: &Roles, gossip: &GossipHandle) -> O
     shown(shared, &plan(shared, proposer, gossip, &epoch).await?, &epoch)
 }
 
-/// Starts a proposer's task that gossips the members in its file and, on the leader, applies edits.
+/// Starts the task of a proposer that gossips which members its configuration file lists. On the
+/// leader, the task also applies changes of that list to the cluster.
 pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     let Some(proposer) = roles.proposer.clone() else { return };
     let stop = shared.stop.clone();
@@ -91,6 +92,8 @@ pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     });
 }
 
+/// Once a second, gossips which members the configuration file lists. On the leader, also applies
+/// changes of that list, and logs their progress.
 async fn watch_edits(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
     let mut last_logged = None;
     loop {
@@ -135,8 +138,8 @@ async fn watch_edits(shared: &Shared, proposer: &ProposerHandle, gossip: &Gossip
     }
 }
 
-/// Hands over leadership to a proposer whose file removes this leader. A leader cannot apply a file
-/// that removes it, so its successor must.
+/// Hands over leadership to a proposer whose configuration file no longer lists this leader. A
+/// leader cannot apply its own removal, so its successor must.
 async fn hand_over_if_removed(
     shared: &Shared,
     proposer: &ProposerHandle,

@@ -33,25 +33,27 @@ pub enum Call {
     Status(oneshot::Sender<ProposerStatus>),
     /// Requests the epoch, if it is known, and the proposer's status.
     Members(oneshot::Sender<(Option<Epoch>, ProposerStatus)>),
-    /// Requests the members that the configuration file lists now, and listed before.
+    /// Requests the members that the configuration file lists now, and those that it listed before
+    /// its pending edit.
     Edits(oneshot::Sender<Edits>),
     /// Begins to change the members.
     Change(ChangeMembers, oneshot::Sender<Result<(), ChangeRefusal>>),
     /// Requests the node list of this proposer's configuration file, and the last list that the
     /// cluster has recorded. The reply is `None` until the epoch is known.
     File(oneshot::Sender<Option<KnownFile>>),
-    /// Begins to apply the configuration file's changes of the members.
+    /// Begins to add and remove members as the edited configuration file requests.
     FollowFile(Box<FilePlan>, oneshot::Sender<Result<(), ChangeRefusal>>),
     /// Begins to hand over leadership to the given proposer.
     HandOver(ProposerId, oneshot::Sender<Result<(), HandOverRefusal>>),
     /// Hands over leadership before the node stops. The reply is sent when that is done.
     Leave(oneshot::Sender<()>),
-    /// Advances a call that changes the machines by one step.
+    /// Polls a request that changes the cluster's machines, such as adding a member, and advances
+    /// it if possible.
     #[doc(hidden)]
     Machines(Box<Calling>, oneshot::Sender<PolledCall>),
 }
 
-/// The state of a member call after one step, and its result if it has ended.
+/// A request to change the members after it was polled, and its result if it has ended.
 type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 
 /// A handle to the proposer's task.
@@ -74,8 +76,8 @@ impl ProposerHandle {
         members.await.ok()
     }
 
-    /// Returns the members that the configuration file lists now and listed before, or `None` if
-    /// the node is stopping.
+    /// Returns the members that the configuration file lists now, and those that it listed before
+    /// its pending edit. Returns `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn edits(&self) -> Option<Edits> {
         let (reply, edits) = oneshot::channel();
@@ -91,16 +93,16 @@ impl ProposerHandle {
         begun.await.ok()
     }
 
-    /// Returns this proposer's configuration file and the one that the cluster last recorded.
-    /// Returns `None` until the epoch is known, or if the node is stopping.
+    /// Returns the node list in this proposer's configuration file, and the last list that the
+    /// cluster has recorded. Returns `None` until the epoch is known, or if the node is stopping.
     async fn known_config_file(&self) -> Option<KnownFile> {
         let (reply, file) = oneshot::channel();
         self.0.send(Input::Call(Call::File(reply))).await.ok()?;
         file.await.ok()?
     }
 
-    /// Begins to apply the configuration file's changes of the members, or returns why that is
-    /// refused. Returns `None` if the node is stopping.
+    /// Begins to add and remove members as the edited configuration file requests, or returns why
+    /// that is refused. Returns `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
@@ -108,7 +110,8 @@ impl ProposerHandle {
         begun.await.ok()
     }
 
-    /// Advances a member call by one step. Returns `None` if the node is stopping.
+    /// Polls a request to change the members, and advances it if possible. Returns `None` if the
+    /// node is stopping.
     pub(super) async fn poll_call(&self, calling: Box<Calling>) -> Option<PolledCall> {
         let (reply, polled) = oneshot::channel();
         self.0.send(Input::Call(Call::Machines(calling, reply))).await.ok()?;
@@ -136,12 +139,14 @@ impl ProposerHandle {
 /// The maximum number of inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 256;
 
+/// The state of the proposer's task, which drives the pure `Proposer` and carries out its effects.
 struct Task {
     shared: Arc<Shared>,
     proposer: Proposer,
     pending_effects: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
+    /// Tracks how edits of the configuration file change the list of members.
     edits: Edits,
     /// The callers that wait until leadership is handed over.
     handover_waiters: Vec<oneshot::Sender<()>>,
@@ -303,6 +308,7 @@ impl Task {
         self.set_quota(config);
     }
 
+    /// Passes the configured limits on the key-value store's size and history to the proposer.
     fn set_quota(&mut self, config: &Config) {
         let Keys { max_bytes, history_minutes } = config.keys;
         let history_ms = history_minutes.map(|minutes| minutes * 60_000);

@@ -31,6 +31,7 @@ pub struct Entry {
     /// When the event happened, in milliseconds since 1970.
     pub at_ms: u64,
     content: Content,
+    /// The names of the nodes, for formatting the event's text.
     names: Arc<Names>,
 }
 
@@ -48,19 +49,23 @@ enum Content {
 /// An event as `/view-logs` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct EventLine {
+    /// The event's sequence number, which restarts at 1 with each start of the node.
     seq: u64,
+    /// When the event happened, in RFC 3339 format.
     at: String,
     kind: &'static str,
     ballot: Option<u64>,
     slot: Option<u64>,
+    /// The id of the other node that the event concerns.
     peer: Option<u8>,
     /// For a delivery, the highest index that the learner has delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
-    /// How many values a delivered slot has added to the list.
+    /// For the delivery of a slot, how many values the slot has appended to the list of values.
     #[serde(skip_serializing_if = "Option::is_none")]
     values: Option<u64>,
-    /// The revision after a delivered slot that has changed keys.
+    /// For the delivery of a slot that has changed keys, the resulting revision of the key-value
+    /// store.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     text: String,
@@ -132,9 +137,11 @@ pub struct Ring {
 struct SharedRingState {
     /// Locked only to add or copy events, never across an await.
     state: Mutex<RingState>,
+    /// Notifies subscribers of the sequence number of the newest event.
     newest_seq: watch::Sender<u64>,
-    /// The difference between `id` and `seq`: the node's start time in microseconds since 1970. An
-    /// earlier run produced less than one event per microsecond, so all its ids are lower.
+    /// The amount that is added to an event's `seq` to get its `id`: the node's start time in
+    /// microseconds since 1970. A node produces less than one event per microsecond, so all ids
+    /// from before a restart are lower.
     id_offset: u64,
 }
 
@@ -142,27 +149,35 @@ struct SharedRingState {
 struct RingState {
     /// The events, each with its `seq` and its time in milliseconds since 1970.
     entries: VecDeque<(u64, u64, Content)>,
+    /// The names of the nodes, for formatting the texts of events.
     names: Arc<Names>,
+    /// The maximum number of events in `entries`.
     capacity: usize,
+    /// The sequence number of the newest event.
     last_seq: u64,
+    /// Above this many new slots per second, only a sample of the slots keeps its events.
     slots_per_s_max: u64,
     /// The second, since 1970, in which `slots_in_rate_window` is counted.
     rate_window_unix_s: u64,
+    /// The highest slot seen so far. Only a higher slot counts as new.
     highest_slot: u64,
-    /// How many new slots were seen in that second.
+    /// How many new slots were seen during the second `rate_window_unix_s`.
     slots_in_rate_window: u64,
+    /// The recent slots that only advance the lease clock. Their events are hidden.
     lease_tick_slots: LeaseTickSlots,
 }
 
-/// The maximum length of a note's text; longer texts are truncated. Texts of protocol events are
-/// always shorter.
+/// The maximum length of the text of a note, an event that does not come from the protocol. Longer
+/// texts are truncated. The texts of protocol events are always shorter.
 const NOTE_CHARS_MAX: usize = 1000;
 
-/// Above `slots_per_s_max`, only the events of slots that are a multiple of this number are kept.
+/// When there are more than `slots_per_s_max` slots per second, events are sampled: only slots that
+/// are a multiple of this number keep their events.
 const SAMPLED_SLOT_INTERVAL: u64 = 64;
 
 impl Ring {
-    /// A ring of `size` events that keeps about `slots_per_s_max` slots a second.
+    /// Creates a ring buffer for `size` events. Above `slots_per_s_max` slots per second, it keeps
+    /// the events of only a sample of the slots.
     #[must_use]
     pub fn new(clock: Clock, size: usize, slots_per_s_max: u64) -> Self {
         let state = RingState {
@@ -196,7 +211,8 @@ impl Ring {
         self.inner.state.lock().names = Arc::new(names);
     }
 
-    /// Changes the size, and how many slots a second are kept.
+    /// Changes the number of events that are kept, and the slot rate above which events are
+    /// sampled.
     pub fn resize(&self, size: usize, slots_per_s_max: u64) {
         let mut state = self.inner.state.lock();
         let excess = state.entries.len().saturating_sub(size);
@@ -229,14 +245,15 @@ impl Ring {
         self.push(Content::Protocol(event, Some(SlotWrites::by(delivered))));
     }
 
-    /// Call this for each request to an acceptor before adding its events. If the request proposes
-    /// only lease ticks, that slot's events are hidden.
+    /// Inspects a request to an acceptor. If it proposes a slot that only advances the lease clock,
+    /// that slot's events are hidden. Call this for each request before adding its events.
     pub(super) fn observe_request(&self, request: &ToAcceptor) {
         if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
             self.hide_slot_if_only_ticks(*slot, *ballot, batch);
         }
     }
 
+    /// Hides the events of `slot` if its `batch` only advances the lease clock.
     fn hide_slot_if_only_ticks(&self, slot: Slot, ballot: Ballot, batch: &Batch) {
         if batch.has_only_ticks() {
             self.inner.state.lock().lease_tick_slots.add(slot, ballot);
@@ -267,11 +284,11 @@ impl Ring {
             .collect()
     }
 
-    /// Returns the `seq` after which to continue for a reader whose last event was `last`, which
-    /// may be a `seq` or an `id`.
+    /// Converts `last`, the `seq` or `id` of the last event that a reader has seen, into the `seq`
+    /// after which the reader continues.
     ///
-    /// If no event of this run has that number, the reader saw it before a restart. The result is
-    /// then 0, so that the reader gets every event.
+    /// If no event since the node started has that number, the reader saw it before a restart. The
+    /// result is then 0, so that the reader gets every event.
     #[must_use]
     pub fn seen(&self, last: u64) -> u64 {
         let newest = self.inner.state.lock().last_seq;
@@ -292,7 +309,7 @@ impl Ring {
             .collect()
     }
 
-    /// Signals each new event, with its number.
+    /// Returns a receiver that is notified of each new event, with its sequence number.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.inner.newest_seq.subscribe()
@@ -331,7 +348,8 @@ impl RingState {
         Entry { seq: *seq, id: id_offset + seq, at_ms: *at_ms, content: content.clone(), names }
     }
 
-    /// Counts `slot` towards the rate in `second`, and returns whether its events are kept.
+    /// Counts `slot` towards the slot rate of this `second`, and returns whether to keep the slot's
+    /// events. Above the rate limit, only a sample of the slots is kept.
     fn count_slot_and_should_keep(&mut self, second: u64, slot: u64) -> bool {
         if second != self.rate_window_unix_s {
             self.rate_window_unix_s = second;

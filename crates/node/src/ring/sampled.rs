@@ -11,14 +11,15 @@ pub struct Sample {
     pub since: Option<u64>,
     /// The maximum number of events.
     pub limit: usize,
-    /// From this slot on, only some slots are selected.
+    /// Sampling starts at this slot. The events of all lower slots are selected.
     pub from_slot: u64,
-    /// Selects each slot that is a multiple of this number.
+    /// From `from_slot` on, only slots that are a multiple of this number are selected.
     pub every: u64,
 }
 
 impl Ring {
-    /// The selected events, the oldest first. Notable events are always selected.
+    /// Returns the events that `wanted` selects, oldest first. Events that matter to operators,
+    /// such as a change of leader, are never left out by the sampling.
     #[must_use]
     pub fn sampled(&self, wanted: &Sample) -> Vec<Entry> {
         let Sample { since, limit, from_slot, every } = *wanted;

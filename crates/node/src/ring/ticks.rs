@@ -6,18 +6,19 @@ use std::collections::VecDeque;
 use paxosd_core::paxos::event::Event;
 use paxosd_core::types::{Ballot, Slot};
 
-/// How many tick slots are remembered. A few suffice, because the events of a slot follow each
-/// other closely.
+/// How many slots that only advance the lease clock are remembered. A few suffice, because the
+/// events of a slot follow each other closely.
 const REMEMBERED_SLOTS_MAX: usize = 64;
 
-/// The newest tick slots that this node has seen.
+/// The newest slots that only advance the lease clock. Their events are hidden.
 #[derive(Debug, Default)]
 pub(super) struct LeaseTickSlots {
-    /// Each tick slot with its ballot, because another leader may propose something else in the
-    /// same slot.
+    /// The slots that only advance the lease clock. Each is stored with its ballot, because another
+    /// leader may propose something else in the same slot.
     recent_slots: VecDeque<(Slot, Ballot)>,
-    /// The highest slot whose vote was shown and that has not been trimmed yet. While this is
-    /// `None`, a trim removes only tick slots, so its event is hidden too.
+    /// The highest slot whose vote was shown as an event, if the acceptor has not trimmed that slot
+    /// yet. While this is `None`, trimming the journal removes only hidden slots, so the trim event
+    /// is hidden too.
     highest_shown_untrimmed_slot: Option<Slot>,
 }
 
@@ -32,7 +33,8 @@ impl LeaseTickSlots {
         self.recent_slots.push_back((slot, ballot));
     }
 
-    /// Returns whether `event` concerns only tick slots, and so should be hidden.
+    /// Returns whether `event` should be hidden, because it concerns only slots that merely advance
+    /// the lease clock.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other events are shown")]
     pub(super) fn should_hide(&mut self, event: &Event) -> bool {
         match *event {

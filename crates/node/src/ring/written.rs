@@ -5,7 +5,7 @@ use std::fmt;
 use paxosd_core::paxos::state_machine::Delivered;
 use paxosd_core::types::Revision;
 
-/// How many bytes of a key the event shows.
+/// How many bytes of a key are shown in the event that describes a delivered slot.
 const SHOWN_KEY_BYTES_MAX: usize = 48;
 
 /// A summary of the list values and the keys that a slot has written.
@@ -21,14 +21,16 @@ pub(super) struct SlotWrites {
 pub(super) struct ChangedKeys {
     /// The revision after the slot.
     pub(super) revision: Revision,
+    /// How many changes of keys the slot has made.
     count: usize,
-    /// The beginning of the first changed key. It is copied, so that the ring does not pin the
-    /// key's value in memory.
+    /// The beginning of the first changed key. It is a copy, because a reference would keep the
+    /// key's value in memory for as long as the event is buffered.
     first_key_prefix: Vec<u8>,
     is_first_change_deletion: bool,
 }
 
 impl SlotWrites {
+    /// Summarizes what the `delivered` slot has written.
     pub(super) fn by(delivered: &Delivered) -> Self {
         let values = delivered.last_index.next().beyond(delivered.first_index);
         let keys = || {

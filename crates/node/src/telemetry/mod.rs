@@ -69,8 +69,8 @@ impl Drop for LastLines {
 /// # Errors
 /// When the log's thread cannot be started.
 pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
-    // Use a duplicate of the descriptor instead of `io::stderr()`, whose lock would stay held while
-    // a write blocks.
+    // Write to a duplicate of the standard error descriptor. The lock of `io::stderr()` would stay
+    // held while a write blocks.
     let queue = LogLineQueue::start(File::from(io::stderr().as_fd().try_clone_to_owned()?))?;
     log_panics(queue.clone());
     // An empty variable counts as unset, because Docker Compose passes unset variables that way.
@@ -84,9 +84,10 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
         directives.unwrap_or_else(|| EnvFilter::new(with_audit_log_enabled(log.level.as_str())));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // Files and pipes are read later, where colour codes only disturb.
+        // Use colours only on a terminal. In a file or pipe, the escape codes would be noise.
         .with_ansi(io::stderr().is_terminal())
-        // The subscriber would write its own errors directly to standard error, which may block.
+        // Turn off the subscriber's own error messages. It would write them directly to standard
+        // error, which may block.
         .log_internal_errors(false)
         .with_writer(queue.clone());
     let (set, installed) = match log.format {

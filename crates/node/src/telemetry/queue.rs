@@ -9,13 +9,15 @@ use paxosd_core::types::locks::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
-/// The maximum number of queued bytes. The thread may be writing up to this many more.
+/// The maximum number of queued bytes of log lines. In addition, the writer thread may hold as many
+/// bytes that it is currently writing.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
-/// How long the thread waits after a write that would block.
+/// How long the writer thread waits before it retries a write that failed with `WouldBlock`.
 const WOULD_BLOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Counts the lines that were dropped because the log was not read in time.
+/// Counts the log lines that were dropped because the process that reads standard error was too
+/// slow.
 pub static LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// A queue of log lines that a separate thread writes, so that threads that log never wait.
@@ -37,11 +39,11 @@ struct State {
     text: Vec<u8>,
     /// How many lines were dropped after those in `text`.
     dropped_lines: u64,
-    /// Whether the thread has written everything and is waiting.
+    /// Whether the writer thread has written everything and is waiting.
     is_writer_idle: bool,
 }
 
-/// What the thread does next.
+/// What the thread that writes the log lines does next.
 #[derive(Debug, PartialEq, Eq)]
 enum WriterAction {
     Write(Vec<u8>),

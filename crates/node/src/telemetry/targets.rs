@@ -10,13 +10,14 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Returns the filter `directives`, followed by a copy in which `paxosd::node` and the like are
-/// replaced by the real crate names.
+/// Returns the log filter `directives`, followed by a copy that uses the real crate names. Users
+/// write targets such as `paxosd::node`, but the real target is `paxosd_node`.
 pub(super) fn with_crate_name_targets(directives: &str) -> String {
     format!("{directives},{}", directives.replace("paxosd::", "paxosd_"))
 }
 
-/// Wraps a JSON log formatter, and rewrites each line's target to its released name.
+/// Wraps a JSON log formatter, and rewrites each line's target to the name that users know, such as
+/// `paxosd::node` for `paxosd_node`.
 pub(super) struct LegacyTargetFormatter<F>(pub(super) F);
 
 impl<S, N, F> FormatEvent<S, N> for LegacyTargetFormatter<F>
@@ -33,8 +34,8 @@ where
     ) -> fmt::Result {
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // The target follows the fields. The pattern cannot match inside a field's value, because
-        // its quotes would be escaped there.
+        // In the JSON line, `target` comes right after the object with the fields. The pattern
+        // cannot match inside a field's value, because its quotes would be escaped there.
         writer.write_str(&line.replacen(r#"},"target":"paxosd_"#, r#"},"target":"paxosd::"#, 1))
     }
 }

@@ -6,8 +6,8 @@ use paxosd_core::types::Index;
 use super::{Missing, ValueSource, missing_values_error};
 use crate::learner::{Call, LearnerHandle};
 
-/// One call stops reading after this many bytes of the log, counted from the first entry that has
-/// values.
+/// One call of `list_entries` stops after reading this many bytes of the log, counted from the
+/// first entry that has list values.
 const LOG_BYTES_PER_CALL_MAX: usize = 4 << 20;
 
 impl LearnerHandle {
@@ -56,13 +56,14 @@ impl LearnerHandle {
     }
 }
 
-/// Entries with values, and the index of the last value.
+/// The log entries with list values that a read has found so far, and the index of the last value.
 struct FoundEntries {
     entries: Vec<StoredEntry>,
     last_index: Index,
 }
 
 impl FoundEntries {
+    /// Adds `entry` without its other commands, if it has list values that were not found yet.
     fn add(&mut self, entry: &StoredEntry) {
         if entry.first_index > self.last_index
             && let Some((entry, last)) = entry.list_only()

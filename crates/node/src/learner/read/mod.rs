@@ -31,8 +31,9 @@ pub use self::text::{Origin, Selection, Text};
 use super::{Call, LearnerHandle};
 use crate::inbox::Input;
 
-/// The maximum size of a short response. A longer response needs a permit of the [`PieceBudget`],
-/// and is sent over HTTP, because on a link it would delay the protocol.
+/// The maximum size of a short response, which is produced at once and may be sent over a link
+/// between nodes. A longer response needs memory from the [`PieceBudget`]. It is sent over HTTP,
+/// because on a link it would delay the protocol's messages.
 pub(super) const SHORT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// The range of values that a read returns, and where they are stored.
@@ -54,11 +55,12 @@ pub struct Plan {
 /// Where the first values of a response are stored.
 #[derive(Debug, Clone)]
 pub enum ValueSource {
-    /// In these entries in memory. Holding them pins the values, so use them at once.
+    /// The values are in these entries in memory. Holding the entries keeps their memory in use, so
+    /// use them at once.
     Memory(Vec<Arc<StoredEntry>>),
-    /// On disk, from this mark up to but excluding this index.
+    /// The values are on disk, from this position in the log up to but excluding this index.
     Disk(Mark, Index),
-    /// The values are deleted. The index is the next one that is still stored.
+    /// The values were deleted. The field is the next index that is still stored.
     Deleted(Index),
 }
 
@@ -77,7 +79,8 @@ pub enum Missing {
 }
 
 impl Plan {
-    /// Returns all values of the plan, if they are all in memory and make a short `text`.
+    /// Returns all values of this read, if they are all in memory and small enough for a short
+    /// response in the format of `text`.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
         let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
@@ -98,15 +101,16 @@ impl Plan {
 }
 
 impl LearnerHandle {
-    /// Returns the next piece of `text`, whose values must be delivered, or `None` if the node is
-    /// stopping. Waits until `caller` has consumed the previous piece, and until there is memory
-    /// for this one.
+    /// Returns the next chunk of the response `text`, or `None` if the node is stopping. The values
+    /// of `text` must already be delivered. Waits until `caller` has consumed the previous chunk,
+    /// and until there is memory for this one.
     ///
     /// # Errors
     /// When the next value was deleted, or the log cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Option<Result<Bytes, Missing>> {
         loop {
-            // Retry if the values moved into a value file between being located and being read.
+            // Retry if the values were located in the log, but moved to a file of old values before
+            // they were read.
             if let Some(piece) = self.try_piece(caller, text).await? {
                 return Some(piece);
             }
@@ -194,8 +198,9 @@ impl LearnerHandle {
         self.progress.is_deleted(mark)
     }
 
-    /// Calls `visit` for each entry from `mark` on until it returns `false`, and reports the marks
-    /// that the scan passes to the learner. Blocks.
+    /// Calls `visit` for each log entry from the position `mark` on, until `visit` returns `false`.
+    /// Tells the learner the positions seen on the way, so that later scans can start there.
+    /// Blocks.
     fn scan_values(
         &self,
         mark: Mark,
@@ -205,8 +210,8 @@ impl LearnerHandle {
         Ok(())
     }
 
-    /// Sends the marks that a scan has passed to the learner's task, so that the next scan can
-    /// begin closer to its target.
+    /// Sends the log positions that a scan has seen to the learner's task, so that the next scan
+    /// can begin closer to its target.
     fn report_passed_marks(&self, passed: Vec<Mark>) {
         if passed.len() > 1 && self.inbox.try_send(Input::Call(Call::Passed(passed))).is_err() {
             tracing::debug!("the learner's inbox is full; the marks of a scan are dropped");
@@ -220,7 +225,8 @@ impl LearnerHandle {
     /// When the log cannot be read back as it was written.
     pub async fn newest(&self, wanted: Wanted) -> Option<Result<Vec<ValueAt>, JournalError>> {
         loop {
-            // Retry if values were deleted or moved into a value file during the attempt.
+            // Retry if values were deleted, or moved from the log to a file of old values, during
+            // the attempt.
             if let Some(values) = self.try_newest(wanted).await?.transpose() {
                 return Some(values);
             }
@@ -244,8 +250,9 @@ impl LearnerHandle {
             }
             newest.add_older_section(|section| section.add_matching_values(entry));
         }
-        // If the tail begins at or before the first wanted index, do not read the disk: no earlier
-        // slot has a wanted value, and the slots just before the tail may not be written yet.
+        // If the entries in memory begin at or before the first wanted index, do not read the disk.
+        // No earlier slot has a wanted value, and the slots just before those entries may not be
+        // written yet.
         newest.has_reached_limit |=
             search.tail.first().is_some_and(|entry| entry.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;

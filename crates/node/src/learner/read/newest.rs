@@ -10,7 +10,7 @@ use paxosd_core::types::{Index, NodeId};
 /// The maximum number of log bytes that one search reads.
 const SCANNED_LOG_BYTES_MAX: usize = 256 << 20;
 
-/// Selects the values whose newest ones are searched for.
+/// The filter and the limits of a search for the newest values of the list.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
     /// The lowest index to consider.
@@ -29,6 +29,7 @@ pub(super) struct NewestValuesSearch {
     wanted: Wanted,
     /// The values found so far, oldest first.
     pub(super) values: VecDeque<ValueAt>,
+    /// The total size of `values`.
     bytes: usize,
     scanned_log_bytes: usize,
     /// Whether a limit is reached, so that no older value can be added.
@@ -39,8 +40,10 @@ pub(super) struct NewestValuesSearch {
 /// found so far.
 #[derive(Debug)]
 pub(super) struct LogSectionValues<'a> {
+    /// The search to which these values will be added.
     newest: &'a mut NewestValuesSearch,
     values: VecDeque<ValueAt>,
+    /// The total size of `values`.
     bytes: usize,
 }
 
@@ -50,7 +53,8 @@ impl NewestValuesSearch {
         Self { wanted, values: VecDeque::new(), bytes: 0, scanned_log_bytes: 0, has_reached_limit }
     }
 
-    /// Lets `read` fill the next older section, and prepends its values to those found so far.
+    /// Calls `read` to collect the matching values in the next older section of the log, and
+    /// prepends them to the values found so far.
     pub(super) fn add_older_section<T>(
         &mut self,
         read: impl FnOnce(&mut LogSectionValues<'_>) -> T,

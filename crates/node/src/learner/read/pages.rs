@@ -9,7 +9,7 @@ use paxosd_core::types::{EpochDigest, NodeId};
 use super::Plan;
 use super::text::Text;
 
-/// The bytes that a page needs in a message, in addition to its body.
+/// The bytes that the reply to one read needs in a message, in addition to its body.
 const PAGE_OVERHEAD_BYTES: usize = 32;
 
 /// Returns the reply to the gateway's read `number`. Its body is `None` if the values are on disk
@@ -23,18 +23,19 @@ pub(in crate::learner) fn link_read_reply(
     ReadPage { number, body: plan.short(&text).map(|values| text.whole(values)) }
 }
 
-/// The replies that will be sent at the end of the turn, by gateway.
+/// The replies to reads, grouped by gateway. They are sent together after a batch of inputs is
+/// handled.
 #[derive(Debug, Default)]
 pub(in crate::learner) struct PendingReadReplies(BTreeMap<NodeId, Vec<ReadPage>>);
 
 impl PendingReadReplies {
-    /// Adds a page for `gateway`.
+    /// Adds the reply to one read of `gateway`.
     pub(in crate::learner) fn push(&mut self, gateway: NodeId, page: ReadPage) {
         self.0.entry(gateway).or_default().push(page);
     }
 
-    /// Removes all pages, and returns them grouped into messages of at most about `bytes_max`
-    /// bytes.
+    /// Removes all pending replies, and returns them grouped into messages of at most about
+    /// `bytes_max` bytes.
     pub(in crate::learner) fn take(&mut self, bytes_max: usize) -> Vec<(NodeId, Vec<ReadPage>)> {
         let mut messages = Vec::new();
         for (gateway, pages) in std::mem::take(&mut self.0) {

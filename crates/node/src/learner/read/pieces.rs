@@ -6,30 +6,30 @@ use bytes::Bytes;
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, hold};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The maximum size of one piece of a response.
+/// The maximum size of one piece. A long response is produced and sent in pieces.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// The minimum size of a piece, except for the last one of a response. Smaller pieces would be
-/// wasteful, because each piece from disk reads an entire batch of the log again.
+/// The minimum size of one piece of a long response, except for the last piece. Smaller pieces
+/// would be wasteful, because each piece from disk reads an entire batch of the log again.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
 /// Each piece of a response may use the budget's free memory divided by this number, so that
 /// hundreds of slow callers still leave memory for the next caller.
 const FREE_MEMORY_DIVISOR: usize = 64;
 
-/// The budget that all readers of a learner share for the pieces of long responses.
+/// The memory budget for the unsent pieces of long responses. All readers of a learner share it.
 #[derive(Debug, Clone)]
 pub struct PieceBudget(Arc<MemoryBudget>);
 
-/// One reader of a response. It has one piece at a time: the next piece is produced only after the
-/// socket has taken the previous one.
+/// The flow control for one reader of a long response. The next piece of the response is produced
+/// only after the socket has taken the previous piece.
 #[derive(Debug)]
 pub struct Caller {
     budget: Arc<MemoryBudget>,
     one_piece_at_a_time: Arc<Semaphore>,
 }
 
-/// The permission to produce one piece, and the memory for it.
+/// The permission to produce the next piece of a response, and the memory for that piece.
 #[derive(Debug)]
 pub(super) struct PiecePermit {
     _one_piece_permit: OwnedSemaphorePermit,
@@ -53,14 +53,14 @@ impl PieceBudget {
 }
 
 impl Caller {
-    /// Waits until this reader's previous piece has been dropped.
+    /// Waits until the previous piece of this reader's response has been sent or dropped.
     pub(super) async fn wait_for_previous_piece(&self) -> PiecePermit {
         let piece_slot = self.one_piece_at_a_time.clone().acquire_owned().await;
         PiecePermit { _one_piece_permit: piece_slot.expect("it is never closed"), permit: None }
     }
 
-    /// Adds the memory for a long piece to `share`. Waits behind earlier readers if the budget is
-    /// exhausted.
+    /// Reserves the memory for a large piece of the response, and adds it to the permit `share`. If
+    /// no memory is free, waits behind earlier readers.
     pub(super) async fn reserve_piece_memory(&self, share: PiecePermit) -> PiecePermit {
         let bytes = (self.budget.free_bytes() / FREE_MEMORY_DIVISOR)
             .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
@@ -74,7 +74,7 @@ impl PiecePermit {
         self.permit.as_ref().map_or(0, OwnedPermit::bytes)
     }
 
-    /// Turns `text` into a buffer that holds this share until the socket has taken it.
+    /// Turns `text` into a buffer that holds this permit until the socket has taken the bytes.
     pub(super) fn attach_to_piece(mut self, mut text: Vec<u8>) -> Bytes {
         text.shrink_to_fit();
         if let Some(permit) = &mut self.permit {

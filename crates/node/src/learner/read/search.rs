@@ -8,8 +8,8 @@ use paxosd_core::types::{CommandId, Index};
 use crate::learner::{Call, LearnerHandle};
 
 impl LearnerHandle {
-    /// Searches the log for the command with the request id `id`, and returns the verdict. `None`
-    /// while the node stops.
+    /// Searches the log for the command with the request id `id`, and returns what that proves
+    /// about the command's outcome. Returns `None` if the node is stopping.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.
@@ -19,8 +19,8 @@ impl LearnerHandle {
         undecided: Undecided,
     ) -> Option<Result<Verdict, JournalError>> {
         let found = self.search(id).await?;
-        // Take the later of the two deleted slots, because the log's thread deletes slots before
-        // the learner's task publishes the deletion.
+        // Two sources report the last deleted slot. Take the higher one, because the log-writing
+        // thread deletes slots before the learner's task publishes the deletion.
         let deleted = self.progress.last_deleted_slot().max(*self.deleted.borrow());
         Some(found.map(|found| undecided.decide(found, deleted)))
     }

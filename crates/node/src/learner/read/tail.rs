@@ -15,8 +15,8 @@ use super::{Plan, ValueSource};
 /// yet are kept beyond this limit.
 const TAIL_BYTES_MAX: usize = 8 << 20;
 
-/// A read `Plan` holds about this many bytes of batches, not counting the first batch. That is
-/// enough for one piece of a response.
+/// The `Plan` of one read holds about this many bytes of batches, not counting the first batch.
+/// That is enough for one chunk of a long response.
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
 /// The estimated memory of an entry, in addition to its batch.
@@ -24,9 +24,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The newest delivered entries, oldest first.
 ///
-/// During a turn, the core learner is ahead of the tail: its deliveries are added here one at a
-/// time, and reads are served in between. So a response must use the tail's delivered index, never
-/// the learner's. Otherwise it could name indices whose values are not available yet.
+/// While effects are carried out, the pure learner is ahead of this buffer: its deliveries are
+/// added here one at a time, and reads are served in between. So a response must use this buffer's
+/// delivered index, never the learner's. Otherwise it could name indices whose values are not
+/// available yet.
 #[derive(Debug)]
 pub(in crate::learner) struct Tail {
     entries: VecDeque<Arc<StoredEntry>>,
@@ -34,12 +35,13 @@ pub(in crate::learner) struct Tail {
     delivered_index: Index,
     /// The lowest index that is not deleted.
     oldest_index: Index,
-    /// The indices that restores have skipped, which never get a value.
+    /// The list indices that restores from a backup have skipped. They never get a value.
     skipped_indices: Gaps,
 }
 
 impl Tail {
-    /// Creates an empty tail that follows the values on disk, which end at the index `delivered`.
+    /// Creates an empty buffer of recent entries. All values through the index `delivered` are on
+    /// disk.
     pub(in crate::learner) fn after(delivered: Index) -> Self {
         Self {
             entries: VecDeque::new(),
@@ -50,7 +52,8 @@ impl Tail {
         }
     }
 
-    /// Sets the skipped indices among the values on disk.
+    /// Sets the ranges of list indices that have no values, because restores from a backup skipped
+    /// them.
     pub(in crate::learner) fn set_gaps(&mut self, gaps: Gaps) {
         self.skipped_indices = gaps;
     }
@@ -96,8 +99,8 @@ impl Tail {
         self.skipped_indices.extend(entry.delivered.gap());
     }
 
-    /// Drops the oldest entries while the tail exceeds its size limit, but never an entry after the
-    /// slot `durable`, which is not on disk yet.
+    /// Drops the oldest entries while this buffer exceeds its size limit. Entries after the slot
+    /// `durable` are kept, because they are not on disk yet.
     pub(in crate::learner) fn trim(&mut self, durable: Slot) {
         while self.bytes > TAIL_BYTES_MAX {
             match self.entries.front() {
@@ -110,8 +113,8 @@ impl Tail {
         }
     }
 
-    /// Locates the values that `reading` requests. Values that are not in the tail are on disk, at
-    /// the positions that `marks` give.
+    /// Locates the values that `reading` requests. Values that are no longer in memory are on disk,
+    /// at the log positions in `marks`.
     pub(in crate::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
         let Reading { linearizable, from, limit, .. } = *reading;
         let default_from =
@@ -147,8 +150,8 @@ impl Tail {
         Plan { linearizable: false, from, until, delivered, place: source }
     }
 
-    /// Returns the entries with the values from `from` up to but excluding `until`, within the size
-    /// limit of a plan.
+    /// Returns the entries with the values from `from` up to but excluding `until`. Stops early
+    /// after about `PLAN_BYTES_MAX` bytes.
     fn entries_between(&self, from: Index, until: Index) -> Vec<Arc<StoredEntry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -210,12 +213,13 @@ pub(super) mod tests {
         }
     }
 
-    /// The indices that a plan finds in memory.
+    /// Returns the indices of the values that `plan` has located in memory.
     fn found(plan: &Plan) -> Vec<u64> {
         let values = plan.short(&Text::page(plan)).unwrap();
         values.iter().map(|value| value.index.get()).collect()
     }
 
+    /// Returns a stale read of at most two values from `from` on, or of the newest two.
     fn two_from(from: Option<Index>) -> Reading {
         Reading { linearizable: false, after: Index::ZERO, from, limit: 2 }
     }
@@ -225,7 +229,7 @@ pub(super) mod tests {
         let mut tail = Tail::after(Index::ZERO);
         for number in 1..=5 {
             tail.push(&entry(number));
-            // A read may be served here, before the rest of the turn is delivered.
+            // The learner may serve a read between two deliveries, so check after each one.
             let plan = tail.plan(&[], &two_from(None));
             assert_eq!(plan.delivered, Index::new(number));
             let newest: Vec<u64> = (number.saturating_sub(1).max(1)..=number).collect();
@@ -262,7 +266,8 @@ pub(super) mod tests {
         let skipped = log.deliver(Slot::FIRST, ballot, Batch::of(&[skip])).unwrap();
         let mut tail = Tail::after(Index::ZERO);
         tail.push(&Entry { delivered: skipped, at_ms: 0 });
-        // A read may be served here, before the next value.
+        // The learner may serve a read after the skipped indices, before the next value is
+        // delivered.
         assert_eq!(found(&tail.plan(&[], &two_from(None))), [0; 0]);
         for number in 6..=7 {
             tail.push(&entry(number));

@@ -14,13 +14,14 @@ use super::{Text, VALUE_OVERHEAD_BYTES, ValueFormat};
 use crate::clock::rfc3339;
 use crate::learner::Plan;
 
-/// A piece ends after scanning this many bytes of the log, even if it contains no event.
+/// One chunk of a response ends after scanning this many bytes of the log, even if no event
+/// matched.
 const SCAN_BYTES_MAX: usize = 4 << 20;
 
-/// Which events a reader wants.
+/// Which events a reader wants. An event is a list value that has a name.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// The range of names to return.
+    /// The range of event names to return.
     pub names: KeyRange,
     /// The maximum number of events in a page.
     pub limit: usize,
@@ -32,11 +33,12 @@ pub struct Selection {
 #[derive(Debug, Clone)]
 pub(super) struct EventFilter {
     wanted: Selection,
-    /// For a page, the reader's starting position and the list's highest delivered index. `None`
-    /// for a stream.
+    /// For a paginated response, the reader's starting position and the list's highest delivered
+    /// index. `None` for a stream.
     page: Option<(Bookmark, Index)>,
     /// How many events have been written completely.
     events_written: usize,
+    /// How many bytes of the log were scanned for the current chunk of the response.
     scanned_bytes: usize,
 }
 
@@ -69,8 +71,8 @@ impl Text {
         Self { filter: wanted.map(filter), ..self }
     }
 
-    /// Returns how many events have been written, or `None` if there is no selection or the text
-    /// currently ends inside an event.
+    /// Returns how many events have been written. Returns `None` if this response has no event
+    /// filter, or if an event is only partly written.
     #[must_use]
     pub fn found(&self) -> Option<usize> {
         self.filter.as_ref().filter(|_| !self.is_inside_value()).map(|it| it.events_written)
@@ -103,7 +105,8 @@ impl Text {
         let from = self.next_index;
         let Selection { names, limit, has_values } = &filter.wanted;
         for (name, value) in entry.events_in(names, self.rest()) {
-            // Some indices are missing. End this piece; planning the next one will find out why.
+            // Some indices are missing. End this chunk of the response. Locating the values for the
+            // next chunk will reveal why they are missing.
             if value.index != self.next_index {
                 return false;
             }
@@ -137,10 +140,10 @@ impl Text {
             && (self.next_index == from || filter.scanned_bytes < SCAN_BYTES_MAX)
     }
 
-    /// Finishes a piece of events that began at the index `from`.
+    /// Finishes `piece`, a chunk of a response with events that began at the index `from`.
     ///
-    /// A page ends with this piece. A stream whose piece has no event reports its position instead.
-    /// If no value was scanned, the piece stays empty.
+    /// A paginated response ends with this chunk. In a stream, a chunk without any event reports
+    /// the stream's position instead. If no value was scanned, the chunk stays empty.
     pub(in crate::learner::read) fn end_piece(&mut self, from: Index, piece: &mut Vec<u8>) {
         let next = self.next_index;
         let cursor = self.bookmark();

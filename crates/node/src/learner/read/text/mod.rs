@@ -35,7 +35,8 @@ pub struct Text {
     next_value_bytes_written: usize,
     /// The index after the last value.
     end_index: Index,
-    /// The digest of the cluster's first epoch, which a page reports as its `history`.
+    /// The digest of the cluster's first epoch. A paginated response reports it as `history`, so
+    /// that a reader can notice that the list was restored from a backup.
     history: Option<EpochDigest>,
     /// The id of the write that appended the last written value.
     last_command_id: Option<CommandId>,
@@ -50,7 +51,7 @@ enum ValueFormat {
     Item { first: Index },
     /// A JSON object with the value and its metadata.
     Object,
-    /// A server-sent event whose data is such an object.
+    /// A server-sent event whose data is a JSON object with the value and its metadata.
     Event,
 }
 
@@ -58,8 +59,10 @@ enum ValueFormat {
 #[derive(Debug, Serialize)]
 pub struct Origin {
     slot: u64,
+    /// The number of the ballot in which the value was chosen.
     proposal_number: u64,
     request_id: String,
+    /// The id of the node that received the write request.
     client_id: u8,
     timestamp: String,
 }
@@ -96,16 +99,16 @@ impl Text {
         }
     }
 
-    /// Makes a page report the `history` that its list belongs to. Each restore begins a new
-    /// history.
+    /// Sets the `history` field of a paginated response. It identifies this incarnation of the
+    /// list: each restore from a backup begins a new history.
     #[doc(hidden)]
     #[must_use]
     pub fn in_history(self, history: Option<EpochDigest>) -> Self {
         Self { history, ..self }
     }
 
-    /// Creates a JSON object with the first value of `plan` and its metadata. `plan` must not be
-    /// empty.
+    /// Creates a response that is one JSON object, with the first value of `plan` and its metadata.
+    /// `plan` must not be empty.
     #[must_use]
     pub fn object(plan: &Plan) -> Self {
         let tail = Some("\n".to_owned());
@@ -123,6 +126,8 @@ impl Text {
         Self::of(ValueFormat::Event, from, from)
     }
 
+    /// Creates a response for the values from `next` up to but excluding `until`, without
+    /// surrounding text.
     const fn of(form: ValueFormat, next: Index, until: Index) -> Self {
         Self {
             form,
@@ -154,7 +159,7 @@ impl Text {
         self.next_index >= self.end_index && self.unwritten_suffix.is_none()
     }
 
-    /// Whether the last piece ended inside a value.
+    /// Returns whether a value is only partly written, because the last chunk ended inside it.
     #[must_use]
     pub const fn is_inside_value(&self) -> bool {
         self.next_value_bytes_written > 0
@@ -215,6 +220,8 @@ impl Text {
         false
     }
 
+    /// Appends the text after the last value. For a page with a `history`, adds that field and the
+    /// last request id.
     fn write_suffix(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
         let tail = self.unwritten_suffix.take().unwrap_or_default();
         let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
@@ -244,6 +251,7 @@ impl Text {
         true
     }
 
+    /// Records that `value` is done, and moves on to the next index.
     fn advance_past(&mut self, value: &ValueAt) {
         self.next_index = value.index.next();
         self.next_value_bytes_written = 0;
