@@ -17,6 +17,7 @@ use super::parallel_decode::decode_in_parallel;
 use super::{DiskError, free_bytes};
 
 pub(super) const FILE_NAME: &str = "checkpoint";
+/// The temporary name of a checkpoint while it is being written.
 const DRAFT_FILE: &str = "checkpoint.tmp";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
@@ -30,8 +31,9 @@ pub(super) const READ_CHUNK_BYTES: usize = 1 << 20;
 /// would occupy the disk for a long time, and delay the syncs of the log.
 pub(super) const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
 
-/// If a learner has only one snapshot, `replace_hard_link_with_copy` gives it a separate copy up to
-/// this size in bytes. A larger snapshot remains a hard link to the checkpoint.
+/// A learner's only snapshot starts as a hard link to the checkpoint. Up to this size in bytes,
+/// `replace_hard_link_with_copy` turns it into a separate copy. A larger snapshot remains a hard
+/// link.
 const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 
 /// A new checkpoint that is being written under a temporary name.
@@ -76,8 +78,8 @@ impl CheckpointDraft {
         Ok(())
     }
 
-    /// Durably replaces the checkpoint in `dir` with this draft. If `snapshot` is given, also
-    /// stores the draft as a snapshot at that path.
+    /// Durably replaces the checkpoint in `dir` with this newly written one. If `snapshot` is
+    /// given, also stores the new checkpoint as a snapshot at that path.
     pub(super) fn finish(self, dir: &Path, snapshot: Option<&Path>) -> Result<(), DiskError> {
         let path = self.temporary_file.path().to_owned();
         let writing = |act| DiskError::writing(act, &path, self.bytes);
@@ -127,8 +129,8 @@ pub(super) fn replace_hard_link_with_copy(dir: &Path, snapshot: &Path) -> io::Re
     }
     let mut temporary_file = Replacement::begin(snapshot, &dir.join(DRAFT_FILE))?;
     let mut part = Vec::new();
-    // Copy through a buffer: `io::copy` lets the kernel make a reflink, which would share the disk
-    // blocks again.
+    // Copy through a buffer. `io::copy` would let the kernel make a reflink, and the copy would
+    // then share its disk blocks with the original.
     while (&mut from).take(SYNC_INTERVAL_BYTES / 4).read_to_end(&mut part)? > 0 {
         temporary_file.file.write_all(&part)?;
         temporary_file.file.sync_data()?;
@@ -182,7 +184,8 @@ pub(super) mod tests {
     use crate::fixture::{LIMITS, deliver, node};
     use crate::{Directory, Identity};
 
-    /// Replaces the checkpoint with `bytes`, and also stores it as a snapshot if `cut` is given.
+    /// Replaces the checkpoint with `bytes`. If `cut` is given, also stores them as the snapshot at
+    /// that slot.
     pub(crate) fn write(directory: &mut Directory, bytes: &[u8], cut: Option<Cut>) {
         directory.begin_checkpoint().unwrap();
         for byte in bytes.chunks(1) {

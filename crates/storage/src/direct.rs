@@ -50,8 +50,8 @@ pub(super) struct Writer {
 
 /// A block-aligned buffer for direct I/O.
 ///
-/// After a write, the buffer keeps the last two blocks. A batch is followed by zeros that the next
-/// batch overwrites, so the next write can begin in either block.
+/// After a write, the buffer keeps the last two blocks. The journal ends each write with zeros that
+/// its next write overwrites, so the next write can begin in either of these blocks.
 struct AlignedBuffer {
     /// The block size in bytes.
     block: usize,
@@ -64,7 +64,7 @@ struct AlignedBuffer {
 }
 
 impl Writer {
-    /// Opens the existing file at `path`. The writer may use the bytes before the offset `end`.
+    /// Opens the existing file at `path`. The writer never writes at or after the offset `end`.
     pub(super) fn open(path: &Path, end: u64, write_mode: WriteMode) -> io::Result<Self> {
         match write_mode {
             WriteMode::Cached => Self::open_cached(path, end),
@@ -84,8 +84,8 @@ impl Writer {
     }
 
     fn open_direct(path: &Path, end: u64) -> io::Result<Self> {
-        // Direct I/O writes whole blocks. If the segment ends within a block, that would overwrite
-        // the end mark that follows the segment.
+        // Direct I/O writes whole blocks. If `end` lies within a block, writing that block would
+        // overwrite the trailer after `end`, which marks the segment file as complete.
         if !end.is_multiple_of(to_u64(BLOCK_BYTES)) {
             return Self::open_cached(path, end);
         }
@@ -122,7 +122,8 @@ impl Writer {
     pub(super) fn write(&mut self, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         if let Some(buffer) = &mut self.buffer {
             match buffer.write(&self.file, offset, batch) {
-                // The disk needs larger blocks. Write everything again through the cache.
+                // Direct I/O was rejected, because the disk needs larger blocks. Write the whole
+                // batch again, through the page cache.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
                 {
@@ -165,9 +166,10 @@ impl Writer {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let unsynced_range = self.unsynced_range.take();
         self.file.sync_data().inspect_err(|_| {
-            // If the sync fails on blocks that were only preallocated, ext4 refuses to read those
-            // pages until it is mounted again. These writes were never acknowledged, so punch a
-            // hole over them. Round the start up, to keep the block shared with synced data.
+            // After a failed sync of blocks that were only preallocated, ext4 refuses to read those
+            // pages until it is mounted again. These writes were never acknowledged, so discard
+            // them by punching a hole. Round the start up, because the first block may also hold
+            // data that was synced earlier.
             let Some((first, end)) = unsynced_range else { return };
             let first = first.next_multiple_of(to_u64(BLOCK_BYTES));
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;

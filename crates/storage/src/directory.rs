@@ -34,16 +34,20 @@ const LOCK_FILE: &str = "lock";
 pub struct Directory {
     path: PathBuf,
     identity: Identity,
-    /// The storage id from `identity.json`.
+    /// The storage id from `identity.json`: a random id that was chosen when the directory was
+    /// created.
     pub(super) storage: StorageId,
     /// A copy of the storage id, shared with the thread that repairs the identity file.
     shared_storage_id: Arc<Mutex<StorageId>>,
+    /// Whether the directory was missing or empty when it was opened.
     is_new: bool,
     reader: Reader,
     /// The checkpoint that is being written, if any.
     pub(super) draft: Option<CheckpointDraft>,
-    /// If true, a learner's only snapshot stays a hard link to the checkpoint, and is not copied.
+    /// Whether to skip the separate copy that is normally made of a learner's only snapshot. The
+    /// snapshot then stays a hard link to the checkpoint.
     pub(super) keeps_snapshot_as_hard_link: bool,
+    /// The locked lock file, which keeps other processes out of the directory.
     lock: Arc<File>,
 }
 
@@ -85,8 +89,9 @@ impl Directory {
         // Values and keys may be secrets, so deny access to users outside the group.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock_exclusive(path)?);
-        // A crash while an acceptor switches to its standby identity can leave no identity file. So
-        // finish that switch before reading the file.
+        // An acceptor with a damaged journal switches to a replacement ("standby") identity. A
+        // crash during that switch can leave no identity file, so finish the switch before reading
+        // the file.
         super::standby::finish_standby_adoption(path)?;
         let (storage, is_new) = match read_identity(path, identity) {
             Ok(Some(storage)) => (storage, false),
@@ -176,7 +181,7 @@ impl Directory {
     }
 
     /// Returns whether the directory is on the root file system, or `true` if that cannot be
-    /// determined. The mount point of a volume that failed to mount is such a directory.
+    /// determined. This is the case, for example, if the data volume has failed to mount.
     #[must_use]
     pub fn is_on_root_disk(&self) -> bool {
         let device = |path: &Path| fs::metadata(path).map(|it| it.dev());
@@ -206,8 +211,9 @@ impl Directory {
         Snapshots::of(&self.path)
     }
 
-    /// Registers this directory's `start` file, snapshots and value files with `log`, which was
-    /// just opened on the directory's segments.
+    /// Tells `log` about the other files in this directory that belong to it: the `start` file,
+    /// which records where the log begins, the snapshots, and the files with old list values. `log`
+    /// must just have been opened on this directory's segments.
     ///
     /// # Errors
     /// When a file that the log needs is missing or damaged.
@@ -258,7 +264,8 @@ fn lock_exclusive(dir: &Path) -> Result<File, DiskError> {
     acquire_flock(&mut file, dir, FlockOperation::NonBlockingLockExclusive)?;
     let holder = format!("{} {}\n", std::process::id(), hostname());
     match file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())) {
-        // The text only improves an error message, so a full disk must not prevent the start.
+        // Ignore a full disk. The text only names the lock's holder in another process's error
+        // message, so it must not prevent the start.
         Err(error) if !is_full(&error) => Err(DiskError::io("write", &path)(error)),
         Ok(()) | Err(_) => Ok(file),
     }
@@ -274,7 +281,8 @@ pub(super) fn lock_shared(dir: &Path) -> Result<File, DiskError> {
         opened => opened,
     };
     let mut file = opened.map_err(DiskError::io("open", &path))?;
-    // The file is open read-only, and an exclusive lock needs a writable file, at least on NFS.
+    // Take a shared lock, because the file is open read-only. An exclusive lock needs a writable
+    // file, at least on NFS.
     acquire_flock(&mut file, dir, FlockOperation::NonBlockingLockShared)?;
     Ok(file)
 }
@@ -285,7 +293,8 @@ fn acquire_flock(file: &mut File, dir: &Path, operation: FlockOperation) -> Resu
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut text = String::new();
-            // The holder may be writing the file right now. In that case the error omits its name.
+            // The process that holds the lock may be writing the file right now. In that case, the
+            // error does not name that process.
             let holder =
                 file.read_to_string(&mut text).ok().and_then(|_| describe_lock_holder(&text));
             Err(DiskError::InUse { path: dir.to_owned(), holder })

@@ -18,8 +18,8 @@ use uuid::Uuid;
 use super::DiskError;
 
 /// In a directory that other processes may write, a temporary file is named
-/// `TARGET.new-RANDOM.part`. Without this infix, the eight random digits could be confused with the
-/// date in the name of another backup.
+/// `TARGET.new-RANDOM.part`. Without the `.new-`, another backup with a date in its name could be
+/// mistaken for a temporary file with eight random digits.
 const TEMPORARY_INFIX: &str = ".new-";
 const TEMPORARY_SUFFIX: &str = ".part";
 
@@ -49,6 +49,7 @@ pub struct Replacement {
 pub struct TemporaryName {
     /// The temporary path. Empty after the rename, so that `drop` deletes nothing.
     path: PathBuf,
+    /// The final path, to which the temporary file is renamed.
     target: PathBuf,
 }
 
@@ -137,8 +138,9 @@ impl Replacement {
         remove_stale_temporaries(dir, name)?;
         let path = dir.join(OsStr::from_bytes(&[name, suffix.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
-        // The lock shows later writers that this file is in use. If locking fails, a later writer
-        // may delete the file. That is safe, because our rename then fails.
+        // The lock shows other processes that this temporary file is in use. If locking fails,
+        // another process may delete the file as stale. That is safe, because our rename then
+        // fails.
         drop(new.file.try_lock());
         Ok(new)
     }
@@ -263,8 +265,9 @@ fn truncate_name(name: &[u8], bytes: usize) -> &[u8] {
 /// Removes the temporary files that dead processes have left for the target `name` in `dir`, as far
 /// as the permissions allow.
 ///
-/// Fails if a live writer holds the lock on such a file. If each backup deleted the file of the
-/// previous one, overlapping backups might never finish.
+/// Fails if a running process holds the lock on such a file. Deleting that file instead would be
+/// harmful: if each backup deleted the file of the previous one, overlapping backups might never
+/// finish.
 fn remove_stale_temporaries(dir: &Path, name: &[u8]) -> io::Result<()> {
     let is_random = |digits: &[u8]| digits.len() == 8 && digits.iter().all(u8::is_ascii_hexdigit);
     let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
@@ -276,7 +279,8 @@ fn remove_stale_temporaries(dir: &Path, name: &[u8]) -> io::Result<()> {
         else {
             continue;
         };
-        // Earlier releases wrote `TARGET.part`.
+        // `middle` is empty for the temporary files of earlier releases, which were named
+        // `TARGET.part`.
         if middle.is_empty()
             || middle.strip_prefix(TEMPORARY_INFIX.as_bytes()).is_some_and(is_random)
         {

@@ -14,9 +14,11 @@ use paxosd_core::paxos::journal::{Generation, Position};
 use super::DiskError;
 use super::segments::list_names;
 
+/// The start of the marker file's name. The segment number and the offset follow.
 const NAME_PREFIX: &str = "newest-segment-";
 
-/// The end marker file of the journal in a node's directory.
+/// An empty file in a node's directory whose name records how far the journal has been written. It
+/// reveals a journal that has lost its end.
 #[derive(Debug)]
 pub(super) struct EndMarker {
     dir: PathBuf,
@@ -37,8 +39,8 @@ impl EndMarker {
         Ok(Self { dir: dir.to_owned(), end: list_names(dir)?.iter().filter_map(end_in).max() })
     }
 
-    /// Deletes the end marker, because a new journal begins in `dir`. With the old marker, the new
-    /// journal would seem to have lost its end.
+    /// Deletes the file that records how far the journal was written, because a new journal begins
+    /// in `dir`. With the old file, the new journal would seem to have lost its end.
     pub(super) fn delete(dir: &Path) -> Result<(), DiskError> {
         for path in list_names(dir)?
             .iter()

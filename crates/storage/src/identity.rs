@@ -58,18 +58,20 @@ impl fmt::Display for Identity {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityFile {
+    /// The version of this file's layout.
     format: u32,
     cluster: String,
     node: u64,
     role: String,
+    /// The directory's storage id, a random UUID.
     storage: String,
     /// A CRC32C of the other fields. Without it, a changed digit in the storage id would not be
     /// noticed.
     check: u32,
 }
 
-/// The one field that every version of the file has. It is parsed first, so that the error for an
-/// unknown version can name that version.
+/// The version field of `identity.json`, which every layout of the file has. It is parsed first, so
+/// that the error for an unknown version can name that version.
 #[derive(Deserialize)]
 struct FormatOnly {
     format: u32,
@@ -186,17 +188,19 @@ pub(super) fn write_identity(
 /// Chooses the storage id for a directory whose identity file is missing or damaged: the id
 /// recorded in the journal, or a new id if the journal has none.
 ///
-/// Returns `None` if rewriting the file is unsafe. The directory may then belong to another node
-/// than `expected` or to another version of paxosd, or it cannot be read right now.
+/// Returns `None` if rewriting the file is unsafe: if the directory may belong to a node other than
+/// `expected`, if another version of paxosd may have written it, or if it cannot be read right now.
 pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<StorageId> {
     let text = fs::read(dir.join(IDENTITY_FILE));
-    // A read error may be temporary. A new id would then overwrite the correct one.
+    // A read error may be temporary. Do not choose a new storage id then, because it would
+    // overwrite the correct one.
     let may_be_readable_later =
         text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     let text = text.unwrap_or_default();
     let is_other_format = serde_json::from_slice(&text)
         .is_ok_and(|FormatOnly { format }| format != IDENTITY_FILE_VERSION);
-    // If the checksum matches with our format number, the other number is just a flipped bit.
+    // If the checksum is right once our own version number is put in, the file has our layout, and
+    // only its version field is corrupt.
     let is_only_format_corrupt = |stored: IdentityFile| {
         stored.check == IdentityFile { format: IDENTITY_FILE_VERSION, ..stored }.checksum()
     };
@@ -212,7 +216,8 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
             Some(Summary::Learner { storage, epoch, .. }) => (Role::Learner, storage, epoch),
             None => return (!may_be_readable_later).then(new_storage_id),
         };
-    // The journal's epoch must be of this cluster, and must not assign the id to another acceptor.
+    // The journal's epoch must belong to this cluster, and must not assign this storage id to
+    // another acceptor.
     let is_ours = epoch.is_none_or(|epoch| {
         let mut owners =
             epoch.acceptors.iter().filter(|(_, owner_storage)| **owner_storage == storage);

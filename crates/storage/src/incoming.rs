@@ -18,7 +18,7 @@ const TEMPORARY_FILE_NAME: &str = "incoming";
 /// Disk space is freed in multiples of this many bytes.
 const HOLE_PUNCH_UNIT_BYTES: u64 = 256 << 10;
 
-/// The received part of a snapshot transfer.
+/// A temporary file with the data received so far of a snapshot that another learner is sending.
 ///
 /// The file is unlinked right after it is created, so the kernel frees it when this value is
 /// dropped or the process dies. A crash leaves nothing to clean up.
@@ -30,8 +30,8 @@ pub struct Incoming {
     bytes: u64,
     /// Bytes received since the last sync.
     unsynced_bytes: u64,
-    /// A range of the transfer that the learner does not need. `add` skips a part that lies
-    /// entirely within this range.
+    /// A byte range of the incoming data that the learner does not need. `add` does not write a
+    /// part that lies entirely within this range.
     pub skipped_range: Range<u64>,
     /// The disk space before this offset has been freed.
     freed_before_offset: Cell<u64>,
@@ -74,8 +74,9 @@ impl Incoming {
         }
         self.bytes += length;
         self.unsynced_bytes += length;
-        // The file need not be durable. Sync it in steps anyway: if the kernel wrote it back all at
-        // once, an acceptor on the same disk would have to wait with its votes.
+        // The file need not be durable, but sync it regularly anyway. If the kernel wrote it back
+        // all at once, that would delay the syncs, and so the votes, of an acceptor on the same
+        // disk.
         if self.unsynced_bytes >= SYNC_INTERVAL_BYTES {
             self.unsynced_bytes = 0;
             self.file.sync_data().map_err(writing("sync"))?;

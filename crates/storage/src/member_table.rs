@@ -17,15 +17,16 @@ use super::{DiskError, durable, replace_file};
 
 /// An epoch that has members and a table of machines.
 ///
-/// In JSON, the epoch is its binary seal record in base64. Keeping that encoding preserves the
-/// epoch's digest.
+/// In JSON, the epoch is a base64 string of the binary record with which the log stores it. Keeping
+/// that encoding preserves the epoch's digest.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TableEpoch(Epoch);
 
-/// The JSON line of the file.
+/// The JSON in the file that stores a machine's copy of the table of machines.
 #[derive(Serialize, Deserialize)]
 struct MemberTableJson {
+    /// What this machine stores in addition to the epoch, such as its own entry.
     notes: Notes,
     epoch: TableEpoch,
 }
@@ -100,13 +101,13 @@ pub fn store(file: &Path, member_table: Option<&LocalMemberTable>) -> Result<(),
     replace_file(file, format!("{}\n{json}", checksum(&json)).as_bytes())
 }
 
-/// Returns whether the acceptor or the learner of machine `number` has files in `data_dir`. If not,
-/// the machine's local member table must be ignored, because a restored cluster may be about to
-/// form.
+/// Returns whether the acceptor or the learner of machine `number` has files in `data_dir`. If
+/// neither has, the machine's stored table of machines must be ignored: it may describe the old
+/// cluster, while a new one is about to form from a backup.
 #[must_use]
 pub fn has_data(data_dir: &Path, number: u64) -> bool {
     ["acceptor", "learner"].into_iter().any(|role| {
-        // A folder that cannot be listed may have data.
+        // If the folder exists but cannot be listed, assume that it has data.
         let folder = data_dir.join(format!("{role}{number}"));
         let is_data = |name: std::ffi::OsString| name != "lost+found";
         fs::read_dir(&folder).map_or(folder.exists(), |entries| {

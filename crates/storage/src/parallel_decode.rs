@@ -21,7 +21,8 @@ const DECODER_THREADS_MAX: usize = 4;
 /// Maximum number of fields, per decoder thread, that may be queued for the consumer.
 const QUEUED_FIELDS_PER_THREAD_MAX: usize = 4;
 
-/// Receives one field as soon as its decoder thread has finished decoding it.
+/// A channel that yields one protobuf field of the checkpoint, as soon as a decoder thread has
+/// decoded it.
 type PendingField = Receiver<Result<Field, Unreadable>>;
 
 /// Decodes the fields in the rest of `file` and passes them to `take` in order, stopping at the
@@ -52,8 +53,8 @@ pub(super) fn decode_in_parallel(
         }
         io::Result::Ok(taken.is_ok())
     })?;
-    // Read any bytes after a bad field too, so that the caller can tell a wrong checksum from
-    // intact contents that this version cannot decode.
+    // If a field could not be decoded, still read the rest of the file, to complete the checksum.
+    // The caller can then tell a damaged file from an intact one that this version cannot decode.
     let mut source = source.into_inner();
     while source.read_up_to_length(&mut Vec::new(), READ_CHUNK_BYTES)? > 0 {}
     Ok((source.crc, all_consumed))

@@ -28,7 +28,8 @@ use super::{Directory, DiskError, Snapshots, snapshots, value_files};
 
 /// The quarantine folder for damaged files, inside a node's directory.
 pub(super) const DAMAGED_FOLDER: &str = "damaged";
-/// The name of a quarantine folder for an outvoted state, before its `-N` suffix.
+/// The name, before its `-N` suffix, of a folder that keeps a learner's old state after a majority
+/// of the learners has contradicted that state.
 const OUTVOTED_FOLDER_PREFIX: &str = "outvoted";
 
 impl Directory {
@@ -38,8 +39,9 @@ impl Directory {
         Ok(!damaged_folders(self.path())?.is_empty())
     }
 
-    /// Deletes a learner's checkpoint, snapshots and `start` file, so that the next opening
-    /// restores a newer state from quarantine. Keeps the segments and value files.
+    /// Deletes a learner's checkpoint, its snapshots, and the `start` file that records where its
+    /// log begins. The next opening of the log then restores a newer state from the quarantine
+    /// folder. Keeps the segments and the files with old list values.
     #[doc(hidden)]
     pub fn drop_state(&self) -> Result<(), DiskError> {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
@@ -50,14 +52,15 @@ impl Directory {
         Ok(())
     }
 
-    /// Moves all of a learner's data into a new `outvoted-N` folder for the operator to inspect,
-    /// and leaves the learner empty. Returns the path of that folder.
+    /// Moves all of a learner's data into a new `outvoted-N` folder, after a majority of the
+    /// learners has contradicted its state. This leaves the learner empty, and lets the operator
+    /// inspect the data. Returns the path of that folder.
     #[doc(hidden)]
     pub fn quarantine_outvoted_state(&self) -> Result<PathBuf, DiskError> {
         let dir = self.path();
         let to = unused_numbered_folder(self.path(), OUTVOTED_FOLDER_PREFIX);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
-        // must not salvage values from the outvoted state.
+        // must not recover values from this state, which the other learners have contradicted.
         move_into(dir, &[DAMAGED_FOLDER, value_files::DIRECTORY, segments::DIRECTORY], &to)?;
         EndMarker::delete(dir)?;
         move_into(
@@ -152,8 +155,8 @@ pub fn quarantined_snapshot(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     snapshots.open(newest).ok()?.without_keys().ok()
 }
 
-/// Returns whether the learner in `dir` has neither a checkpoint nor a snapshot, while one in its
-/// quarantine has become readable again.
+/// Returns whether the learner in `dir` can get its state back from quarantine. That is the case if
+/// it has neither a checkpoint nor a snapshot, but a quarantined one has become readable again.
 pub fn has_quarantined_state(dir: &Path) -> bool {
     let quarantine_dir = dir.join(DAMAGED_FOLDER);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
@@ -182,7 +185,8 @@ pub(super) fn delete_quarantined_file(dir: &Path, file: Generation) -> Result<()
     durable::remove(&path).map_err(DiskError::io("delete", &path))
 }
 
-/// Deletes all quarantine folders for damaged files in `dir`. Outvoted states are kept.
+/// Deletes all quarantine folders for damaged files in `dir`. The `outvoted-N` folders are kept,
+/// because only an operator may delete them.
 pub(super) fn delete_damaged_folders(dir: &Path) -> Result<(), DiskError> {
     damaged_folders(dir)?.iter().try_for_each(|folder| remove_folder(folder))
 }

@@ -33,7 +33,8 @@ pub struct Reader {
     dir: Arc<Path>,
     /// A cache of open segment files.
     files: Arc<Mutex<BTreeMap<Generation, Arc<OpenFile>>>>,
-    /// The log's value files, as last passed to `expect_value_files`.
+    /// The log's files with old list values, and their expected lengths. `expect_value_files` sets
+    /// them.
     expected_value_files: Arc<Mutex<Arc<[ValueFile]>>>,
     /// The files in which a read has failed since `suspects` last returned.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
@@ -132,8 +133,8 @@ impl Reader {
     /// Opens a segment or value file, or returns it from the cache.
     fn open_or_get_cached(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
         if ValueFile::number_of(generation).is_some() {
-            // Do not cache a value file. It is deleted without a call to `close`, and an open
-            // handle would keep its disk space in use.
+            // Do not cache the handle of a file with old list values. Such a file is deleted
+            // without a call to `close`, and an open handle would keep its disk space in use.
             let path = uncached::path_of(&self.dir, FileId::Log(generation));
             let file = File::open(&path).map_err(DiskError::io("open", &path))?;
             let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
@@ -146,7 +147,8 @@ impl Reader {
         let path = uncached::path_of(&self.dir, FileId::Log(generation));
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
-        // Speed up replays. Advising the kernel about single ranges was slower on a fast disk.
+        // Request sequential read-ahead, which speeds up replaying the log. Advising the kernel
+        // about single ranges was slower on a fast disk.
         fadvise(&file, 0, None, Advice::Sequential).ok();
         let open = Arc::new(OpenFile { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {

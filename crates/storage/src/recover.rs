@@ -71,13 +71,13 @@ pub enum SurvivorsError {
         /// The number of acceptors in the cluster.
         all: usize,
     },
-    /// The index that the operator requested for the next value is already used in a learner's
-    /// list.
+    /// The operator asked that new values begin at an index that a surviving learner has already
+    /// used.
     #[error("a learner has a value at index {newest}, so the next one cannot have index {to}")]
     Behind {
         /// The highest index of a learner.
         newest: Index,
-        /// The requested next index.
+        /// The index at which the operator asked new values to begin.
         to: Index,
     },
     /// The directories contain no slot that can be recovered.
@@ -108,13 +108,15 @@ pub struct Survivors {
     pub acceptors: (usize, usize),
     /// The acceptors whose directory is missing or cannot vote.
     pub missing: Vec<AcceptorId>,
-    /// The nodes whose last batch is unreadable. That batch is left out, as after a crash.
+    /// The nodes whose last written batch is unreadable. That batch is left out, like a write that
+    /// a crash has interrupted.
     pub torn: Vec<(String, Torn)>,
     /// The recovered key-value store, with its leases.
     pub keys: Store,
-    /// The highest index that a learner has. Later values come from the votes of acceptors.
+    /// The highest list index that a surviving learner has delivered. Later values are recovered
+    /// from the votes of acceptors.
     pub delivered: Index,
-    /// How many slots were left out, because earlier ones are lost.
+    /// How many slots could not be included in the backup, because earlier slots are lost.
     pub left_out: u64,
     /// How many recovered slots have votes from fewer acceptors than a quorum.
     #[doc(hidden)]
@@ -122,10 +124,12 @@ pub struct Survivors {
     /// The directory names of the nodes with damaged files.
     #[doc(hidden)]
     pub damaged: Vec<String>,
+    /// The header of the backup.
     contents: Contents,
     /// The learners whose logs are read, in slot order, each with the last slot taken from it.
     logs: Vec<(SurvivingLearner, Slot)>,
-    /// The entries that no learner has. If indices are skipped, the first entry skips them.
+    /// The entries that no learner has, which were recovered from the acceptors' votes. If the
+    /// operator asked to skip list indices, the first entry does that.
     undelivered: Vec<Entry>,
     /// Held only to keep the acceptors' directories locked.
     _acceptors: Vec<SurvivingAcceptor>,
@@ -163,8 +167,9 @@ impl Survivors {
         });
         let all = epoch.acceptors.len();
         let here = all - missing.len();
-        // After damage, every learner may need slots that the acceptors have already trimmed. The
-        // cluster is then stuck even with a majority, so recovery must be allowed.
+        // A majority of the acceptors normally rules out a recovery. But after damage, every
+        // learner may need slots that the acceptors have already trimmed. The cluster is then
+        // stuck, so recovery must be allowed.
         let trimmed =
             acceptors.iter().flat_map(SurvivingAcceptor::states).map(Acceptor::trimmed_slot).min();
         let is_stranded = learners
@@ -331,8 +336,8 @@ fn newest_epoch_of_same_cluster(
 /// slot. Returns them in slot order, each with the last slot to take from it.
 fn choose_covering_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
-    // Compare by the oldest value first: with value files, a log can have older values although its
-    // slots begin later.
+    // Compare the oldest list value first, and only then the first slot. A learner can keep the
+    // values of deleted slots, so it may have older values although its slots begin later.
     let oldest_data =
         |learner: &SurvivingLearner| (learner.oldest_index(), learner.first_usable_cut_slot());
     let mut through = last.unwrap_or(Slot::ZERO);
@@ -375,14 +380,17 @@ fn directory_name(path: &Path) -> String {
 struct BackupStream {
     /// The unread bytes of the current part.
     unread_part_bytes: Bytes,
+    /// The learners' logs that remain to be read, each with its read position.
     logs: VecDeque<(SurvivingLearner, PartsLeft)>,
+    /// The remaining entries that were recovered from the acceptors' votes. They follow the logs.
     undelivered: vec::IntoIter<Entry>,
-    /// Whether the end part has been built.
+    /// Whether the last part, which marks the end of the backup, has been built.
     is_finished: bool,
 }
 
 impl BackupStream {
-    /// Builds the next part: from the learners' logs, then from the acceptors' votes, then the end.
+    /// Builds the next part of the backup. The learners' logs come first, then the entries from the
+    /// acceptors' votes, and last the part that marks the end.
     fn next_part(&mut self) -> io::Result<Vec<u8>> {
         while let Some((log, parts)) = self.logs.front_mut() {
             if let Some(part) =

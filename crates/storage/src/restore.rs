@@ -28,8 +28,8 @@ const RESTORING_FOLDER: &str = "restoring";
 /// Entries that do not count when checking whether a directory is empty.
 const NAMES_ALLOWED_IN_EMPTY_DIRECTORY: [&str; 2] = [RESTORING_FOLDER, "lost+found"];
 
-/// Name prefixes of the entries that a restore moves up before the identity file. An interrupted
-/// restore may have left them behind.
+/// The name prefixes of the files and folders that a restore moves from its staging folder into the
+/// learner's directory. An interrupted restore may have left them there, without the identity file.
 const RESTORED_FILE_PREFIXES: [&str; 7] =
     ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
 
@@ -42,12 +42,12 @@ pub enum RestoreError {
         /// The directory.
         path: PathBuf,
     },
-    /// The requested next index is not above the highest index in the backup.
+    /// The index at which new values should begin is not above the highest index in the backup.
     #[error("the backup has a value at index {newest}, so the next one cannot have index {to}")]
     Behind {
         /// The highest index of the backup.
         newest: Index,
-        /// The requested next index.
+        /// The index at which the operator asked new values to begin.
         to: Index,
     },
     /// The backup cannot be used.
@@ -124,7 +124,8 @@ pub fn restore_directory<R: Read>(
             remove_folder(&staging)?;
         }
         Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &staging })?,
-        // Free the space, but keep the empty subfolder, so that no node starts here without data.
+        // Free the space, but keep the empty staging folder. It marks the restore as unfinished, so
+        // that no node starts here without data.
         Err(_) => delete_contents(&staging)?,
     }
     created
@@ -156,8 +157,8 @@ pub fn begin(path: &Path) -> Result<(), DiskError> {
     // Ignore a failure: a mount point may belong to another user, who then controls its
     // permissions.
     drop(fs::set_permissions(path, Permissions::from_mode(0o700)));
-    // The subfolder must be durable before anything is deleted, so that a crash cannot leave a
-    // directory that merely looks new.
+    // The staging folder marks the restore as unfinished. It must be durable before anything is
+    // deleted, or a crash could leave a directory that looks like that of a new node.
     sync_directory(path)?;
     delete_contents(path)?;
     delete_contents(&staging)?;

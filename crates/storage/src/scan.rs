@@ -11,7 +11,7 @@ use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
 /// Target size of one part of a backup, in bytes.
 const TARGET_PART_BYTES: usize = 4 << 20;
 
-/// Passes the log's entries from `mark` on to `visit`, until `visit` returns false. See
+/// Calls `visit` for each log entry from the position `mark` on, until `visit` returns false. See
 /// [`LogReader::scan`].
 ///
 /// # Errors
@@ -32,8 +32,8 @@ pub fn scan(
 pub struct PartsLeft {
     /// The snapshot that precedes the slots, and how many of its bytes have been read.
     snapshot: Option<(Snapshot, u64)>,
-    /// The unread values from before the snapshot: where to start each scan, and the slot before
-    /// which to stop.
+    /// The list values from before the snapshot that remain to be read. Each item is a position at
+    /// which to start scanning, and the slot before which to stop.
     values: VecDeque<(Mark, Slot)>,
     /// The next slot to read.
     next: Slot,
@@ -51,7 +51,7 @@ impl PartsLeft {
         Self { snapshot: None, values: VecDeque::new(), next, last, mark }
     }
 
-    /// Adds the snapshot after which the slots begin.
+    /// Sets the snapshot with which the backup begins. The slots follow it.
     #[must_use]
     pub fn after(self, snapshot: Option<Snapshot>) -> Self {
         Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
@@ -86,6 +86,8 @@ impl PartsLeft {
         self.read_slots(reader).map(Some).map_err(StorageError::new)
     }
 
+    /// Encodes the next part of the list values from before the snapshot, scanning from `mark` to
+    /// before the slot `end`.
     fn read_values(
         &mut self,
         reader: &Reader,

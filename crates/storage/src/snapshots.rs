@@ -32,7 +32,8 @@ impl Snapshots {
         Self { dir: path.join(DIRECTORY) }
     }
 
-    /// Returns the cuts of all snapshots, in ascending order.
+    /// Lists all snapshots in ascending order. Each is identified by its `Cut`, the position in the
+    /// log at which it was taken.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -51,7 +52,8 @@ impl Snapshots {
         Ok(cuts)
     }
 
-    /// Reads the state in the snapshot at `cut`. Returns `None` if that snapshot no longer exists.
+    /// Reads the state in the snapshot that was taken at the slot of `cut`. Returns `None` if that
+    /// snapshot no longer exists.
     ///
     /// # Errors
     /// When the snapshot cannot be read or is damaged.
@@ -59,7 +61,8 @@ impl Snapshots {
         self.open_if_exists(cut)?.map(|snapshot| snapshot.load()).transpose()
     }
 
-    /// Opens the snapshot at `cut`. The result stays readable even if the file is deleted later.
+    /// Opens the snapshot that was taken at the slot of `cut`. The result stays readable even if
+    /// the file is deleted later.
     ///
     /// # Errors
     /// When the snapshot does not exist or cannot be read.
@@ -92,9 +95,9 @@ impl Snapshots {
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
     }
 
-    /// Reads up to `bytes_max` bytes at `offset` of the transfer that another learner receives for
-    /// a log that begins at `start`. A transfer consists of the encoded `start`, the value files,
-    /// which `reader` reads, and the snapshot.
+    /// Reads up to `bytes_max` bytes at `offset` of the data that brings another learner up to
+    /// `start`, the beginning of this log. That transfer consists of the encoded `start`, the files
+    /// with old list values, which `reader` reads, and the snapshot.
     ///
     /// Returns the transfer's total length and the bytes, or `None` if the snapshot no longer
     /// exists.
@@ -182,8 +185,9 @@ impl Snapshot {
 }
 
 impl Directory {
-    /// Runs `save` without making a separate copy of the learner's only snapshot, which stays a
-    /// hard link to the checkpoint. The next checkpoint or restart makes that copy.
+    /// Runs `save`, but skips the separate copy that is normally made of a learner's only snapshot.
+    /// The snapshot stays a hard link to the checkpoint, until the next checkpoint or restart makes
+    /// the copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.keeps_snapshot_as_hard_link = true;
@@ -222,8 +226,9 @@ impl Files for Directory {
                 fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
             }
         }
-        // A sole snapshot may be a hard link to the checkpoint, and then the only copy of the
-        // state. A second copy is just a precaution, so a failure is not an error.
+        // If there is only one snapshot, it may be a hard link to the checkpoint, so that the state
+        // is stored only once. Make a real copy. That is just a precaution, so a failure is not an
+        // error.
         if let [only] = cuts
             && !self.keeps_snapshot_as_hard_link
             && let Err(error) =
@@ -259,13 +264,14 @@ impl Files for Directory {
     }
 }
 
-/// Returns the file name of the snapshot at a cut.
+/// Returns the file name of a snapshot, which encodes the position in the log at which it was
+/// taken.
 pub(super) fn name_of(Cut { slot, index, segment, at_ms }: Cut) -> String {
     format!("{:020}-{:020}-{segment:020}-{at_ms:020}", slot.get(), index.get())
 }
 
-/// Parses the cut from the file name of a snapshot. Returns `None` for other names, such as that of
-/// a temporary file.
+/// Parses the file name of a snapshot into the position in the log at which it was taken. Returns
+/// `None` for other names, such as that of a temporary file.
 fn parse_cut_from_name(name: &str) -> Option<Cut> {
     let mut numbers = name.split('-').map(str::parse::<u64>);
     let mut next = || numbers.next()?.ok();

@@ -21,10 +21,13 @@ use super::quarantine::{
 use super::segments::{self, list_names};
 use super::{Directory, DiskError};
 
+/// The start of the name of the folder with an acceptor's replacement identity. An epoch number
+/// follows.
 const NAME_PREFIX: &str = "standby-";
 
 impl Directory {
-    /// Returns the standby identity, or `None` if there is none or its identity file is damaged.
+    /// Returns the standby: the replacement identity under which an acceptor with a damaged journal
+    /// asks to vote again. Returns `None` if there is none, or its identity file is damaged.
     #[doc(hidden)]
     pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
         let Some(own_epoch) = standby_folder_epoch(self.path())? else { return Ok(None) };
@@ -34,22 +37,24 @@ impl Directory {
         }
     }
 
-    /// Opens the standby's folder as a node directory, creating it if necessary.
+    /// Opens the folder of the acceptor's standby (replacement) identity as a node directory,
+    /// creating it if necessary.
     #[doc(hidden)]
     pub fn open_standby(&self) -> Result<Self, DiskError> {
         let path = standby_folder(self.path(), standby_folder_epoch(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
     }
 
-    /// Deletes the standby's empty journal to free its space, but keeps the standby identity. That
-    /// journal must not be open.
+    /// Deletes the empty journal of the standby (replacement) identity to free its space, but keeps
+    /// that identity. The journal must not be open.
     #[doc(hidden)]
     pub fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
         remove_folder(&standby_folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
 
-    /// Durably records that the membership of `epoch` still lists the acceptor's original storage
-    /// id. Does so by renaming the standby's folder, so the standby's journal must not be open.
+    /// Durably records that `epoch` still lists the acceptor under its original storage id, and not
+    /// under its replacement id `standby`. This renames the folder of `standby`, so the journal in
+    /// that folder must not be open.
     #[doc(hidden)]
     pub fn record_own_epoch(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename_durably(
@@ -58,8 +63,11 @@ impl Directory {
         )
     }
 
-    /// Quarantines the journal, and makes the standby's storage id the id of this directory.
-    /// Neither journal may be open. Can be called again after an error.
+    /// Switches an acceptor with a damaged journal to its replacement identity `standby`. Moves the
+    /// damaged journal into quarantine, and gives this directory the storage id of `standby`.
+    ///
+    /// The caller must first close both the damaged journal and the empty journal in the folder of
+    /// `standby`. Can be called again after an error.
     #[doc(hidden)]
     pub fn adopt(&mut self, standby: Standby) -> Result<(), DiskError> {
         let dir = self.path();
@@ -69,8 +77,9 @@ impl Directory {
             .flatten()
             .is_none_or(|(_, stored_id)| stored_id != standby.storage)
         {
-            // Keep an earlier quarantine under another name. If the identity file is gone, the
-            // quarantine belongs to an interrupted attempt of this adoption, and stays.
+            // If a quarantine folder exists from earlier damage, rename it to make way. But if the
+            // identity file is gone, an interrupted attempt at this same switch has created the
+            // folder, so it stays.
             if dir.join(IDENTITY_FILE).exists() {
                 rename_durably(
                     &dir.join(DAMAGED_FOLDER),
@@ -89,24 +98,24 @@ impl Directory {
     }
 }
 
-/// Finishes an acceptor's switch to its standby identity in `dir`, if a crash has interrupted that
-/// switch.
+/// Finishes an acceptor's switch to its standby (replacement) identity in `dir`, if a crash has
+/// interrupted that switch.
 pub(super) fn finish_standby_adoption(dir: &Path) -> Result<(), DiskError> {
     let Some(standby) = standby_folder_epoch(dir)?.map(|epoch| standby_folder(dir, epoch)) else {
         return Ok(());
     };
     let has_identity =
         |path: &Path| path.join(IDENTITY_FILE).try_exists().map_err(DiskError::io("list", path));
-    // An adoption first moves the identity file into quarantine, and last moves the standby's
-    // identity file up. This state exists only between those two steps.
+    // The switch begins by moving the old identity file into quarantine, and ends by moving the new
+    // one into `dir`. This condition holds only between those two steps.
     if !has_identity(dir)? && has_identity(&dir.join(DAMAGED_FOLDER))? && has_identity(&standby)? {
         install_standby(dir, &standby)?;
     }
     Ok(())
 }
 
-/// Returns the epoch number in the name of the standby's folder in `dir`, or `None` if there is no
-/// standby.
+/// Returns the epoch number in the name of the `standby-N` folder in `dir`, which holds an
+/// acceptor's replacement identity. Returns `None` if there is no such folder.
 pub(super) fn standby_folder_epoch(dir: &Path) -> Result<Option<u64>, DiskError> {
     Ok(list_names(dir)?
         .iter()
@@ -114,8 +123,9 @@ pub(super) fn standby_folder_epoch(dir: &Path) -> Result<Option<u64>, DiskError>
         .max())
 }
 
-/// Quarantines the old journal of `dir`, and then installs the identity file from the folder
-/// `standby`. In the other order, a crash could pair the new id with the old votes.
+/// Moves the old journal of `dir` into quarantine, and then installs the replacement identity file
+/// from the folder `standby`. In the other order, a crash could pair the new storage id with the
+/// old votes.
 fn install_standby(dir: &Path, standby: &Path) -> Result<(), DiskError> {
     move_into(dir, &[segments::DIRECTORY], &dir.join(DAMAGED_FOLDER))?;
     EndMarker::delete(dir)?;
@@ -123,6 +133,8 @@ fn install_standby(dir: &Path, standby: &Path) -> Result<(), DiskError> {
     remove_folder(standby)
 }
 
+/// Returns the folder of an acceptor's replacement identity. `own_epoch` is the newest epoch known
+/// to list its original identity.
 fn standby_folder(dir: &Path, own_epoch: u64) -> PathBuf {
     dir.join(format!("{NAME_PREFIX}{own_epoch}"))
 }

@@ -52,6 +52,7 @@ impl StoppedDirectory {
 /// discarded. Never commit to a journal that was opened on this storage.
 #[derive(Debug)]
 pub(super) struct ReadOnlySegments {
+    /// The numbers of the existing segments.
     generations: BTreeSet<Generation>,
     reader: Reader,
     _lock: File,
@@ -104,7 +105,8 @@ pub(super) struct SurvivingLearner {
     pub(super) epoch: Epoch,
     /// The learner's state after its last delivered slot.
     pub(super) log: StateMachine,
-    /// The snapshot after which the learner's usable slots begin. `None` if no slot was deleted.
+    /// The oldest readable snapshot from which the learner's log continues. `None` if no slot was
+    /// deleted, so that no snapshot is needed.
     pub(super) first_usable_cut: Option<Cut>,
     /// Positions in the log at which a scan can start.
     pub(super) marks: Vec<Mark>,
@@ -159,8 +161,8 @@ impl SurvivingLearner {
         let end = self.first_usable_cut_slot().next();
         let mut parts: Vec<_> =
             self.usable_value_files().iter().map(|value_file| (value_file.mark(), end)).collect();
-        // If the log's first snapshot is damaged, `first_usable_cut` is a later one. The values
-        // between the two are still in the segments.
+        // If the snapshot at the start of the log is damaged, `first_usable_cut` is a later
+        // snapshot. The list values between these two snapshots are still in the log's segments.
         let slot = cut.slot.next();
         if slot < end && !parts.is_empty() {
             let before = self.marks.iter().rev().find(|mark| mark.slot <= slot);
@@ -175,14 +177,14 @@ impl SurvivingLearner {
         self.usable_value_files().first().map_or(after_cut, |value_file| value_file.first)
     }
 
-    /// Returns the value files after the last hole (a range of lost values). Earlier files are
-    /// unusable, because a backup cannot contain holes.
+    /// Returns the files of old list values that come after the last range of lost values. Earlier
+    /// files are unusable, because a backup cannot have gaps.
     fn usable_value_files(&self) -> &[ValueFile] {
         self.store.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
     }
 
-    /// Returns the slot of the snapshot `first_usable_cut`, after which the usable slots start, or
-    /// slot 0.
+    /// Returns the slot of the oldest usable snapshot, after which the usable slots start. Returns
+    /// slot 0 if no snapshot is needed.
     pub(super) fn first_usable_cut_slot(&self) -> Slot {
         self.first_usable_cut.map_or(Slot::ZERO, |cut| cut.slot)
     }
@@ -195,9 +197,10 @@ pub(super) struct SurvivingAcceptor {
     pub(super) path: PathBuf,
     /// The acceptor's storage id. `None` if it cannot vote, because its journal is damaged.
     pub(super) storage: Option<StorageId>,
-    /// One state for each usable journal, current or quarantined, built from its intact records.
+    /// The acceptor state from each usable journal, built from that journal's intact records. There
+    /// can be several journals: the current one, and damaged ones in quarantine.
     states: Vec<Acceptor>,
-    /// The intact records of the same journals.
+    /// The intact records of all journals from which `states` was built.
     pub(super) records: Vec<Record>,
     /// The last batch of the current journal, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
@@ -211,8 +214,9 @@ impl SurvivingAcceptor {
         let lock = lock_shared(&path)?;
         let (storage, torn) = match open_acceptor_journal(identity, storage, segments) {
             Ok((_, recovery)) => (Some(storage), recovery.torn),
-            // A standby identity shows that the node itself found this damage. So the damage is not
-            // the result of a bad copy, and copying the directory again would not help.
+            // The folder of a standby (replacement) identity exists only if the node itself found
+            // this damage. So the damage did not arise when the operator copied the directory, and
+            // copying it again would not help.
             Err(error) if error.is_damage() && standby::standby_folder_epoch(&path)?.is_some() => {
                 (None, None)
             }
@@ -234,8 +238,9 @@ impl SurvivingAcceptor {
     }
 }
 
-/// Returns the acceptor state that the intact records of the journal in `folder` produce, and those
-/// records. Returns `None` if `folder` has no identity file, or the records are unusable.
+/// Rebuilds an acceptor's state from the intact records of the journal in `folder`. Returns that
+/// state and those records. Returns `None` if `folder` has no identity file, or the records are
+/// unusable.
 fn salvage_acceptor_state(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
     let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
     let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
@@ -257,6 +262,7 @@ pub(super) fn open_acceptor_journal<S: Storage>(
     Durable::open(offline_acceptor_config(identity, storage), segments)
 }
 
+/// Returns the configuration for an acceptor that is opened only to read its journal.
 fn offline_acceptor_config(identity: Identity, storage: StorageId) -> AcceptorConfig {
     // This acceptor never handles a request, so the limits are irrelevant.
     AcceptorConfig {

@@ -15,7 +15,8 @@ use rustix::io::{Errno, pread, retry_on_intr};
 use super::checkpoint::{self, READ_CHUNK_BYTES, split_header};
 use super::{DiskError, quarantine, segments, snapshots, value_files};
 
-/// The alignment of direct reads in bytes, and the amount of data given up for one bad sector.
+/// The alignment of direct reads, in bytes. A bad sector makes one block of this size count as
+/// unreadable.
 const BLOCK_BYTES: usize = 4096;
 
 /// The path of `file` in the node's directory `dir`.
@@ -40,14 +41,14 @@ pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError>
     with_file_if_readable(dir, file, |open| {
         let mut bytes = Vec::with_capacity(usize::try_from(open.metadata()?.len()).unwrap_or(0));
         read_chunks_uncached(open, |part| bytes.extend_from_slice(part))?;
-        // The end mark of a segment file is not part of the segment's data.
+        // A segment file ends with the trailer `END_MARK`, which is not part of the segment's data.
         bytes.truncate(bytes.strip_suffix(&segments::END_MARK).map_or(bytes.len(), <[u8]>::len));
         Ok(bytes.into())
     })
 }
 
-/// Returns whether a segment has its end mark, or a checkpoint or snapshot has the right checksum.
-/// Returns false for a missing file.
+/// Returns whether `file` is complete: a segment must end with its trailer `END_MARK`, and a
+/// checkpoint or snapshot must have the right checksum. Returns false for a missing file.
 pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
     let is_complete = with_file_if_readable(dir, file, |open| match file {
         FileId::Checkpoint | FileId::Snapshot(_) => is_checkpoint_or_snapshot_intact(open, file),

@@ -16,7 +16,9 @@ use super::DiskError;
 use super::durable::{make_directory, replace};
 use super::segments::{check_space, list_names};
 
+/// The folder of the value files, which keep the list values of deleted slots.
 pub(super) const DIRECTORY: &str = "values";
+/// The file that records where the learner's log begins.
 pub(super) const START_FILE: &str = "start";
 
 /// Returns the path of value file `number` in the node's directory `dir`.
@@ -32,8 +34,8 @@ fn name_of(number: u64) -> String {
 pub(super) fn write_value_file(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     make_directory(&values)?;
-    // Require twice the space. A long series of value files must not fill the disk, because the log
-    // and other nodes need it too.
+    // Require twice the space that this file needs. Many such files may be written in a row, and
+    // they must not fill the disk, because the log and other nodes need it too.
     check_space(&values, 2 * u64::try_from(bytes.len()).unwrap_or(0))?;
     replace(&values, &name_of(number), &[bytes])
 }
@@ -63,13 +65,13 @@ pub(super) fn retain_value_files(dir: &Path, numbers: &[u64]) -> Result<(), Disk
     Ok(())
 }
 
-/// Durably replaces the `start` file in `dir`.
+/// Durably replaces the file `start` in `dir`, which records where the learner's log begins.
 pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     replace(dir, START_FILE, &[bytes])
 }
 
-/// Registers the `start` file and the snapshots in `dir` with `log`, and checks that each value
-/// file that the log lists exists with the right length.
+/// Tells `log` where it begins, according to the file `start`, and which snapshots `dir` has. Then
+/// checks that each of the log's files with old list values exists, and has the right length.
 pub(super) fn register_files<S: Storage>(
     dir: &Path,
     log: LogFile<S>,

@@ -42,9 +42,10 @@ use super::{DiskError, Reader};
 pub(super) const END_MARK: [u8; 8] = *b"PXSEGEND";
 const END_MARK_BYTES: u64 = 8;
 pub(super) const DIRECTORY: &str = "segments";
-/// The name prefix of spare files.
+/// The name prefix of spare files: preallocated files that will become the next segments.
 pub(super) const SPARE_PREFIX: &str = "spare-";
-/// Maximum number of spare files. Further old segments are deleted.
+/// The maximum number of old segment files that are kept for reuse. Further old segments are
+/// deleted.
 pub(super) const SPARES_MAX: usize = 2;
 
 /// The `statfs` magic numbers of the copy-on-write file systems: btrfs, ZFS and bcachefs.
@@ -61,16 +62,19 @@ const COPY_ON_WRITE_MARGIN_BYTES: u64 = 8 << 20;
 /// through a [`Reader`]. Dropping the value waits until the retired segments are deleted or reused.
 #[derive(Debug)]
 pub struct Segments {
+    /// The preallocated spare files, which become the next segments.
     pool: Arc<SegmentPool>,
     /// The segments that are part of the journal, that is, created and not yet retired.
     live_generations: BTreeSet<Generation>,
-    /// The position in the end marker file when the journal was opened. The journal had been
-    /// written at least this far.
+    /// How far the journal had been written at least, according to the end marker file when the
+    /// journal was opened.
     noted_end: Option<Position>,
     /// The segment that is being written.
     current_writer: Option<(Generation, Writer)>,
     reader: Reader,
+    /// Prefetches the next segment while a learner replays its log.
     read_ahead: ReadAhead,
+    /// The background thread that prepares spare files, and deletes or reuses old segments.
     recycler: Recycler,
     /// Whether the file system needs free space even to overwrite a preallocated file.
     copies_on_write: bool,
@@ -104,10 +108,10 @@ impl Segments {
         // The folder may be new, and its name must be durable before any segment in it is.
         sync_directory(parent)?;
         let mut live_generations = list_segments(&dir)?;
-        // A killed process may have left a batch in the page cache that is not on the disk yet, so
-        // the newest segment is synced and evicted. Direct writes bypass the cache, so an acceptor
-        // evicts all segments. A learner's older segments were synced from the cache, and match the
-        // disk.
+        // Evict segments whose cached pages may differ from the disk. A killed process may have
+        // left an unsynced batch in the cache, so the newest segment is always synced and evicted.
+        // An acceptor's direct writes bypass the cache, so it evicts all segments. A learner's
+        // older segments were synced from the cache, and match the disk.
         let segments_to_evict =
             if matches!(write_mode, WriteMode::Direct) { live_generations.len() } else { 1 };
         evict_from_page_cache(
@@ -126,10 +130,11 @@ impl Segments {
         let noted_end = end_marker.end();
         let recycler = Recycler::start(&pool, end_marker, end)?;
         recycler.submit(Job::Prepare)?;
-        // The reader outlives a reopening, and the files that it has open may have been replaced.
+        // Close the reader's cached files. The same reader is used again when the segments are
+        // reopened, and the files may have been replaced since.
         reader.close(|_| true);
-        // If the end marker names a segment that is missing, list it anyway. The journal then sees
-        // a truncated segment, and reports the loss.
+        // The end marker file records the newest segment that was written. If that segment is
+        // missing, list it anyway. The journal then sees a truncated segment, and reports the loss.
         live_generations.extend(
             noted_end
                 .map(|end| end.generation)
@@ -162,8 +167,8 @@ impl Segments {
         self.reader.clone()
     }
 
-    /// Removes a segment from the journal, and has the recycler delete its file or, if `may_reuse`
-    /// is true, keep it as a spare file.
+    /// Removes a segment from the journal. A background thread then deletes its file or, if
+    /// `may_reuse` is true, may keep the file for a future segment.
     fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
         self.recycler.take_failure()?;
         self.live_generations.remove(&generation);
@@ -378,8 +383,8 @@ pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
     (free_bytes(dir) >= bytes).then_some(()).ok_or_else(full)
 }
 
-/// Returns the size of the segment in `file`, and whether the file is complete, that is, whether it
-/// has its end mark.
+/// Returns the size of the segment in `file`, and whether the file is complete. A complete file
+/// ends with the bytes `END_MARK`.
 pub(super) fn extent(file: &File) -> io::Result<Extent> {
     let length = file.metadata()?.len();
     let Some(bytes) = length.checked_sub(END_MARK_BYTES) else { return Ok(Extent::Cut(length)) };

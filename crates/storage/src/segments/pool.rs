@@ -25,26 +25,32 @@ use crate::durable::{make_directory, remove, sync_directory};
 /// Number of zero bytes to write at once when filling a new file.
 const ZERO_FILL_CHUNK_BYTES: usize = 256 << 10;
 
-/// The directory of the segments, with its spare files.
+/// The folder of the segments, with its spare files: preallocated files that will become the next
+/// segments.
 #[derive(Debug)]
 pub(super) struct SegmentPool {
     pub(super) dir: PathBuf,
+    /// The size of one segment's data, without the trailer `END_MARK`.
     pub(super) segment_bytes: u64,
     pub(super) write_mode: WriteMode,
     spares: Mutex<Spares>,
-    /// Held while a spare file is written. Two concurrent writes would each take twice as long.
+    /// Held while a spare segment file is written, so that only one is written at a time. Two
+    /// concurrent writes would each take twice as long.
     spare_creation_lock: Mutex<()>,
 }
 
+/// The preallocated files that will become the next segments.
 #[derive(Debug, Default)]
 struct Spares {
+    /// The paths of the spare files that are complete, and ready for use.
     ready: Vec<PathBuf>,
-    /// The number of the last created spare file.
+    /// The number in the name of the newest spare file, such as 3 for `spare-3`.
     last_number: u64,
 }
 
 impl SegmentPool {
-    /// Finds the spare files in `dir`. `has_segments` is false if the journal is empty.
+    /// Finds the spare files in `dir`, which were preallocated for future segments. `has_segments`
+    /// is false if the journal is empty.
     pub(super) fn open(
         dir: PathBuf,
         segment_bytes: u64,
@@ -58,13 +64,14 @@ impl SegmentPool {
         Ok(Self { dir, segment_bytes, write_mode, spares, spare_creation_lock: Mutex::default() })
     }
 
-    /// Removes a complete spare file from the pool, or creates one if there is none. The caller
-    /// renames the returned file.
+    /// Returns the path of a preallocated file for a new segment. Takes the file from the pool, or
+    /// creates one if the pool is empty. The caller renames the file.
     pub(super) fn take_spare(&self) -> Result<PathBuf, DiskError> {
         if let Some(spare) = self.take_ready_spare() {
             return Ok(spare);
         }
-        // The recycler may be about to finish a spare file, so wait for it and check again.
+        // The background thread may be about to finish a spare file, so wait for it and check
+        // again.
         let _writing = self.spare_creation_lock.lock();
         self.take_ready_spare().map_or_else(|| self.write_spare(), Ok)
     }
@@ -80,7 +87,7 @@ impl SegmentPool {
         }
     }
 
-    /// Creates spare files until `count` of them are ready.
+    /// Preallocates files for future segments, until `count` of them are ready.
     pub(super) fn prepare_spares(&self, count: usize) -> Result<(), DiskError> {
         let _writing = self.spare_creation_lock.lock();
         while self.lock_spares().ready.len() < count {
@@ -90,7 +97,7 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Turns a segment into a spare file, or deletes it.
+    /// Keeps the file of an old segment as a spare for a future segment, or deletes it.
     ///
     /// Syncs the directory before returning, so that segments disappear in order. Otherwise a crash
     /// could bring back an older segment without its successor, and leave a gap in the journal.
@@ -125,8 +132,8 @@ impl SegmentPool {
         if self.dir.parent().is_some_and(Path::exists) { make_directory(&self.dir) } else { Ok(()) }
     }
 
-    /// Creates a spare file under a temporary name, so that a crash cannot leave an incomplete file
-    /// with a spare's name. Returns the final path.
+    /// Preallocates a spare file for a future segment, and returns its path. The file gets its
+    /// final name only when it is complete, so that a crash cannot leave an incomplete spare.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
         let number = self.take_next_spare_number();
         let spare = self.dir.join(format!("{SPARE_PREFIX}{number}"));
@@ -141,7 +148,8 @@ impl SegmentPool {
         Ok(spare)
     }
 
-    /// Creates the file `path` with the size of a segment, adds the end mark, and syncs it.
+    /// Creates the file `path` with the size of a segment, appends the trailer `END_MARK`, and
+    /// syncs the file.
     fn create_preallocated_file(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_MARK_BYTES;
         self.recreate_lost_folder()?;
@@ -152,13 +160,14 @@ impl SegmentPool {
         ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW)).ok();
         let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => true,
-            // Some file systems cannot reserve space. Writing the zeros works there too.
+            // Some file systems do not support `fallocate`. There, the zeros that are written below
+            // allocate the space.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
             Err(error) => return Err(DiskError::writing("reserve", path, bytes)(error)),
         };
-        // The first write to a preallocated block changes metadata, which makes its sync slower and
-        // would delay votes. So an acceptor's file is filled with zeros now. No response waits for
-        // a learner's log, and there the zeros would only double the bytes written.
+        // The first write to a preallocated block changes metadata, which makes its sync slower.
+        // That would delay votes, so an acceptor's file is filled with zeros now. A learner's file
+        // is not: no response waits for its log, and the zeros would only double the bytes written.
         if !is_reserved || matches!(self.write_mode, WriteMode::Direct) {
             self.fill_with_zeros(path).map_err(DiskError::writing("write", path, bytes))?;
         }
@@ -187,9 +196,9 @@ impl SegmentPool {
     }
 }
 
-/// Finds the usable spare files in `dir`, and deletes the others: incomplete or damaged ones, and
-/// ones with another size. If the journal is empty, all are deleted, because their old contents
-/// could look newer than the journal.
+/// Finds the usable preallocated (spare) files in `dir`, and deletes those that are incomplete,
+/// damaged or of another size. If the journal is empty, all spare files are deleted: a reused file
+/// still has old batches, which could look newer than the journal.
 fn find_spares_and_delete_unusable(
     dir: &Path,
     segment_bytes: u64,
@@ -219,7 +228,8 @@ fn lacks_nocow_flag(path: &Path) -> bool {
     })
 }
 
-/// Returns whether `path` is a segment file of `segment_bytes` bytes with an intact end mark.
+/// Returns whether `path` is a segment file of `segment_bytes` bytes that ends with the trailer
+/// `END_MARK`.
 fn is_complete_segment(path: &Path, segment_bytes: u64) -> bool {
     File::open(path)
         .and_then(|file| extent(&file))

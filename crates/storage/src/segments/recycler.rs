@@ -17,10 +17,12 @@ use crate::end_marker::EndMarker;
 
 /// Maximum number of queued jobs. When the queue is full, the sender blocks.
 const QUEUED_JOBS_MAX: usize = 64;
-/// The longest interval between two updates of the end marker file.
+/// The longest interval between two updates of the marker file that records how far the journal has
+/// been written.
 const END_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The handle of the recycler thread. Dropping it waits until all queued jobs are done.
+/// The handle of the background thread that preallocates segment files, and deletes or reuses old
+/// ones. Dropping it waits until all queued jobs are done.
 #[derive(Debug)]
 pub(super) struct Recycler {
     dir: PathBuf,
@@ -41,9 +43,10 @@ struct SharedState {
 /// A job for the recycler thread.
 #[derive(Debug)]
 pub(super) enum Job {
-    /// Prepare a spare file, if there is none.
+    /// Preallocate a spare file for the next segment, if there is none.
     Prepare,
-    /// Delete a segment. If the flag is true, the file may be kept as a spare file instead.
+    /// Delete an old segment. If the flag is true, its file may instead be kept for a future
+    /// segment.
     Retire(Generation, bool),
 }
 
@@ -62,8 +65,8 @@ impl Recycler {
         let thread = thread::Builder::new()
             .name("segments".to_owned())
             .spawn(move || {
-                // The inbox is dropped only after the error is stored, so a sender that finds the
-                // channel closed also finds the error.
+                // `inbox` is dropped only after the error is stored. So when sending a job fails,
+                // the error is already available.
                 let failure = run_jobs(&inbox, &pool, end_marker, &shared).err();
                 shared.lock().failure = failure;
             })
@@ -81,8 +84,8 @@ impl Recycler {
         Ok(())
     }
 
-    /// Reports that the journal is durable up to `durable_end`, for the next update of the end
-    /// marker.
+    /// Reports that the journal is durable up to `durable_end`. The thread later records that
+    /// position in the end marker file.
     pub(super) fn note_end(&self, durable_end: Position) {
         self.state.lock().durable_end = Some(durable_end);
     }
@@ -107,7 +110,8 @@ impl Drop for Recycler {
     }
 }
 
-/// The thread's main loop. Runs jobs until the handle is dropped, or retiring a segment fails.
+/// The background thread's main loop. Runs jobs until the handle is dropped, or until deleting or
+/// reusing an old segment fails.
 fn run_jobs(
     inbox: &Receiver<Job>,
     pool: &SegmentPool,

@@ -15,7 +15,9 @@ const READ_AHEAD_BYTES_MAX: usize = 17 << 20;
 /// Errors are ignored here. The journal then reads the file itself, and sees the error there.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
+    /// The segment that is being replayed, and its prefetched bytes.
     current: Option<(Generation, Bytes)>,
+    /// The thread that is reading the next segment.
     next: Option<JoinHandle<Option<(Generation, Bytes)>>>,
 }
 
