@@ -16,21 +16,22 @@ use super::findings::Credentials;
 use super::measured::Measured;
 use super::{Brief, NODE_RESPONSE_TIMEOUT, SLOW_NETWORK_TIMEOUT, Target};
 
-/// The health check that fails until a node knows the epoch.
+/// The name of the health check that fails until a node knows the cluster's epoch.
 pub(super) const EPOCH_CHECK: &str = "epoch";
 
 /// The health check that fails while a learner is far behind, or has never caught up.
 pub(super) const CAUGHT_UP_CHECK: &str = "caught-up";
 
-/// The health check that fails on a machine that has formed a second cluster.
+/// The name of the health check that fails on a machine that has formed a second cluster by
+/// mistake.
 pub const ONLY_CLUSTER: &str = "only-cluster";
 
-/// A failed check that the survey itself adds if a node rejects its credentials, or if TLS fails on
-/// a certificate.
+/// The name of a health check that nodes do not report themselves. The querying side records it as
+/// failed if the node rejects its credentials, or if TLS fails on a certificate.
 pub(super) const ACCESS_CHECK: &str = "access";
 
-/// A failed check that the survey itself adds if a different node of the cluster responds at the
-/// address.
+/// The name of a health check that nodes do not report themselves. The querying side records it as
+/// failed if a different node of the cluster responds at the address.
 pub(super) const ADDRESS_CHECK: &str = "address";
 
 /// A node and the result of querying it.
@@ -63,19 +64,22 @@ pub(super) struct NodeReport {
     /// their request.
     pub(super) epoch: Option<String>,
     pub(super) state: NodeState,
+    /// The node's metrics.
     pub(super) measured: Measured,
     /// When the report arrived.
     pub(super) received_at: Instant,
 }
 
-/// The fields of `/view-logs` that a survey uses, for all roles.
+/// The fields of a node's `/view-logs` response that are needed to diagnose the cluster, for all
+/// roles.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeState {
+    /// The summary of the node's state.
     #[serde(skip)]
     brief: Brief,
-    /// The names of the learners that count as copies. Only set for older proposers, which do not
-    /// send `counted_learners` and need a separate request.
+    /// The names of the learners that are members of the epoch. Only set for proposers of older
+    /// versions, which do not send `counted_learners` and need a separate request.
     pub(super) learner_names: Option<Vec<String>>,
     pub(super) recent_learned_values: Vec<LearnedValue>,
     pub(super) credentials: Credentials,
@@ -101,25 +105,27 @@ impl DerefMut for NodeState {
     }
 }
 
-/// A recent value of the list, as a learner reports it. Current learners send a shortened `text`,
-/// and older learners the entire `value`.
+/// A recently delivered list value, as a learner reports it. Current learners send a shortened
+/// `text`, and learners of older versions send the entire `value`.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct LearnedValue {
     value: Option<Box<RawValue>>,
     text: Option<String>,
+    /// The length of the complete value in bytes, if `text` is set.
     #[serde(default)]
     bytes: usize,
     index: u64,
     slot: u64,
     #[serde(default)]
     request_id: String,
+    /// The id of the node that received the write request.
     #[serde(default)]
     client_id: u8,
     #[serde(default)]
     timestamp: String,
 }
 
-/// The fields of `/health` that a survey uses.
+/// The fields of a node's `/health` response that are needed to diagnose the cluster.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct HealthResponse {
@@ -238,8 +244,8 @@ pub(super) async fn query_node(
 
 /// Requests the node's state from `/view-logs`, with the timeout `after`.
 ///
-/// A request that times out continues in the background, so that the next survey can reuse its
-/// connection. On a slow link, each survey would otherwise restart the handshakes, and none would
+/// A request that times out continues in the background, so that the next query can reuse its
+/// connection. On a slow network, each query would otherwise restart the handshakes, and none would
 /// ever finish them.
 async fn request_view_logs(
     client: &HttpClient,
@@ -258,14 +264,14 @@ async fn request_view_logs(
     })
 }
 
-/// Returns whether the node's machine has responded with 503 on behalf of a node that does not
-/// serve yet. `why` is the field of the problem document that gives the reason.
+/// Returns whether `reply` is a 503 whose JSON body has the field `why`, such as `starting`. A
+/// machine sends such a response on behalf of a node that does not serve yet.
 fn is_unavailable_because(reply: &Reply, why: &str) -> bool {
     let problem = || serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap_or_default();
     reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get(why).is_some()
 }
 
-/// Requests the names of the learners that count as copies from an older proposer.
+/// Asks a proposer of an older version for the names of the learners that are members of the epoch.
 async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Members {
@@ -311,7 +317,8 @@ impl NodeReport {
         state: NodeState,
         measured: Measured,
     ) -> Self {
-        // An older acceptor reports itself as healthy while its directory is empty.
+        // An acceptor of an older version reports itself as healthy while its directory is empty.
+        // Add the failed check for it.
         if failed.is_empty() && state.voting == Some(false) {
             failed.push(HealthCheck::failed(
                 EPOCH_CHECK,
@@ -431,8 +438,8 @@ impl QueriedNode {
         }
     }
 
-    /// Converts the node into its entry in the report. Leaves `sync_ms` unset, because computing it
-    /// needs two surveys.
+    /// Converts the node into its entry in the cluster report. Leaves `sync_ms` unset, because
+    /// computing it needs the previous query's result too.
     pub(super) fn to_report_entry(&self) -> Node {
         let target = &self.target;
         let state = self.state();

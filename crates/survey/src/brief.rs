@@ -29,12 +29,13 @@ pub struct Brief {
     pub missing_acceptors: Vec<String>,
     /// The number of the node's current epoch.
     pub epoch_number: u64,
-    /// The ids of the acceptors that vote in that epoch.
+    /// The ids of the acceptors that vote in the node's current epoch.
     pub voters: Vec<u64>,
-    /// The ids of the learners that count as copies of the data in the node's epoch.
+    /// The ids of the learners that are members of the node's epoch. The cluster relies only on
+    /// these learners to keep the data.
     pub counted_learners: Option<Vec<u64>>,
-    /// The change of members that a proposer's configuration file requests, and that is not in
-    /// force yet.
+    /// The change of members that a proposer's configuration file requests, and that the cluster
+    /// has not applied yet.
     pub file: Option<PendingEdit>,
     /// The table of machines, if the cluster has one.
     pub table: Option<TableReport>,
@@ -42,8 +43,8 @@ pub struct Brief {
     pub listed: Option<Vec<u8>>,
     /// The members that the node's configuration file does not list, as a map from name to id.
     pub unlisted: BTreeMap<String, u64>,
-    /// All members, as a map from name to id. The surveyor needs these names because its own
-    /// configuration file may be missing different members.
+    /// All members, as a map from name to id. The receiver of this report needs the names, because
+    /// its own configuration file may not list all members.
     pub member_names: BTreeMap<String, u64>,
     /// Whether a client node or a proposer has had no working leader for a while.
     pub is_cut_off: bool,
@@ -70,24 +71,27 @@ pub struct Brief {
     pub capacity: Capacity,
     pub files: FileReport,
     pub limits: Vec<Used>,
-    /// Whether a learner is missing slots that only other learners have, and no learner sends them.
+    /// Whether a learner is stuck: it needs slots that the acceptors have trimmed, and no other
+    /// learner sends them.
     pub is_stranded: bool,
     /// Whether the node was started with `paxosd etcd`. Older nodes do not send this.
     pub has_etcd_flags: Option<bool>,
-    /// The path of the marker file that keeps a joining learner from forming a new, empty cluster.
+    /// The path of the marker file that makes a learner wait to join an existing cluster, instead
+    /// of forming a new, empty one.
     pub join_marker: Option<String>,
     /// Whether an epoch has removed the node's machine from the cluster.
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.
     pub round_trips_us: BTreeMap<String, u64>,
-    /// How long the node's writes in flight take, in milliseconds. Only set if further writes have
-    /// to wait a long time behind them, or have just failed.
+    /// How long the node's writes in flight take, in milliseconds. Only set while writes are backed
+    /// up: further writes have to wait a long time behind them, or have just failed.
     pub backlog_ms: Option<u64>,
     /// The hosts whose DNS lookups take seconds on this node.
     pub slow_names: Vec<String>,
     /// How long ago the node's process last received corrupted bytes on a link.
     pub link_damage_age_s: Option<u64>,
-    /// The age of a hanging disk sync, or else the duration of the faster of the last two syncs.
+    /// How long a disk sync currently takes, in milliseconds. That is the age of a hanging sync, or
+    /// else the duration of the faster of the last two syncs.
     pub sync_ms: u64,
     /// The duplicate processes that this node refuses: processes that claim the id of another node.
     pub twins: Vec<DuplicateProcess>,

@@ -9,8 +9,8 @@ use super::Kind;
 /// The store or a disk counts as nearly full at this percentage or above.
 const NEARLY_FULL_PERCENT: u64 = 80;
 
-/// If leases take at least this percentage of the store, the warning about a full store points at
-/// the leases.
+/// If leases take at least this percentage of the key-value store, the warning about a full store
+/// names them as a cause.
 const BLAME_LEASES_FROM_PERCENT: u64 = 10;
 
 const FREE_KEYS_ADVICE: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the \
@@ -54,9 +54,9 @@ pub struct KeyStore {
     pub bytes: u64,
     /// The limit for `bytes`: `keys.max_bytes` minus the space that is reserved for the history.
     pub bytes_max: u64,
-    /// The bytes of the history.
+    /// The bytes of the history, which holds the older revisions of keys.
     pub history_bytes: u64,
-    /// The value of the setting `keys.max_bytes` that is in force.
+    /// The value of the setting `keys.max_bytes` that the cluster currently applies.
     pub total_bytes_max: u64,
     /// Whether large writes are refused.
     pub is_full: bool,
@@ -75,13 +75,14 @@ pub struct Disk {
 /// A warning that the store, a disk or the memory is too full or too small.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
-    /// The kind of the corresponding finding.
+    /// The kind under which the cluster report lists this warning.
     pub kind: Kind,
     /// What is wrong.
     pub text: String,
     /// What to do.
     pub advice: &'static str,
-    /// The number that `text` mentions: a percentage, or the MiB that are needed.
+    /// The number that `text` mentions, for scripts: how full the store or disk is in percent, or
+    /// the MiB that are needed.
     pub value: u64,
 }
 
@@ -146,6 +147,7 @@ impl KeyStore {
 }
 
 impl Disk {
+    /// Returns a warning if this disk, which belongs to the node `name`, is nearly full.
     fn shortage(self, name: &str) -> Option<Shortage> {
         let value = percent(self.size_bytes.saturating_sub(self.free_bytes), self.size_bytes);
         (value >= NEARLY_FULL_PERCENT).then(|| Shortage {

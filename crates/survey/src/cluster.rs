@@ -18,15 +18,15 @@ pub struct Cluster {
     pub quorum: Votes,
     /// All nodes, sorted by id.
     pub nodes: Vec<Node>,
-    /// The machines, if the configuration has them.
+    /// The machines, if the configuration groups its nodes into machines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<Machine>,
-    /// Whether the replicated log holds the table of machines. If so, configuration files may be
-    /// out of date.
+    /// Whether the cluster stores its table of machines in the replicated log. If so, that table is
+    /// authoritative, and configuration files may be out of date.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub machines_in_log: bool,
-    /// How many of the learners that count as copies are healthy. Acceptors only trim slots that a
-    /// majority of these learners has. Older versions do not send this field.
+    /// How many of the member learners are healthy. Acceptors only trim slots that a majority of
+    /// these learners has stored. Older versions do not send this field.
     pub learners: Option<Votes>,
     /// The name of the cluster.
     pub cluster: String,
@@ -34,33 +34,35 @@ pub struct Cluster {
     pub epoch: Option<String>,
     /// When the nodes were queried, in UTC.
     pub at: String,
-    /// The name of the node that ran the survey. `None` if another process, such as a command, ran
-    /// it.
+    /// The name of the node that queried the others for this report. `None` if another process,
+    /// such as a command, did so.
     pub asked: Option<String>,
     /// Whether a write would succeed now.
     pub can_write: bool,
     /// Writes and reads per second, and their latency.
     pub rates: Rates,
-    /// The newest values of the list, in the order of the list.
+    /// The newest values of the replicated list, in the order of their indices.
     pub values: Vec<Value>,
     /// The size of the key-value store, if a learner has reported it.
     pub keys: Option<KeyStore>,
-    /// The newest report of an archiver, if a learner has one.
+    /// The newest progress report of an archiver, the process that continuously backs up the log.
+    /// `None` if no learner has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<Archived>,
-    /// The newest report for each archive destination, newest first.
+    /// The newest progress report for each archive (continuous backup), newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub archives: Vec<Destination>,
     /// The problems of the cluster, the most severe first. Empty if all is well.
     pub findings: Vec<Finding>,
-    /// Whether the server that sends this can also stop and start nodes.
+    /// Whether the server that sends this report can also stop and start nodes.
     pub controls: bool,
-    /// The path at which the responding port accepts new values: `send` or `propose`. `None` if it
-    /// accepts none.
+    /// The URL path at which the responding port accepts values to append to the list: `send` or
+    /// `propose`. `None` if it accepts none.
     pub send: Option<String>,
 }
 
-/// When the archive was last known to be complete.
+/// An archiver's progress report: when its continuous backup of the log was last known to be
+/// complete, and up to which slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Archived {
@@ -93,13 +95,13 @@ impl Archived {
     }
 }
 
-/// An archive, and its newest report.
+/// The location of an archive (continuous backup), and its newest progress report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Destination {
     /// The URL of the archive, or its path on the archiver's machine.
     pub url: String,
-    /// The report.
+    /// The newest progress report for this archive.
     #[serde(flatten)]
     pub archived: Archived,
 }
@@ -144,7 +146,7 @@ pub struct Rates {
     pub writes_per_s: Option<f64>,
     /// Reads per second.
     pub reads_per_s: Option<f64>,
-    /// How long writes took.
+    /// The latency of writes.
     pub write_ms: Option<Latency>,
     /// How long reads waited at a learner.
     pub read_ms: Option<Latency>,
@@ -172,7 +174,7 @@ pub struct Node {
     pub role: Role,
     /// The URL of the node's API port. Empty for a member whose address is unknown.
     pub api: String,
-    /// The URL of the node's monitor port, if it is known.
+    /// The URL of the node's monitor port, which serves health checks and metrics, if it is known.
     pub monitor: Option<String>,
     /// Whether the node responds and passes its health checks.
     pub healthy: bool,
@@ -185,8 +187,9 @@ pub struct Node {
     pub version: Option<String>,
     /// The id of the proposer that this node believes to be the leader.
     pub current_leader: Option<u64>,
-    /// The node's position in the log: the highest slot that it has voted for, seen or knows to be
-    /// chosen.
+    /// The node's position in the log. For an acceptor, that is the highest slot it has voted for.
+    /// For a learner, the highest slot it has seen. For a proposer, the slot up to which all slots
+    /// are chosen.
     pub slot: Option<u64>,
     /// The highest slot that an acceptor has trimmed.
     pub trimmed_slot: Option<u64>,
@@ -197,7 +200,7 @@ pub struct Node {
     pub oldest_index: Option<u64>,
     /// The number of writes in progress at a client node.
     pub in_flight: Option<u64>,
-    /// The median duration of an acceptor's disk syncs since the previous survey, in milliseconds.
+    /// The median duration of an acceptor's disk syncs since the previous report, in milliseconds.
     #[serde(default)]
     pub sync_ms: Option<f64>,
     /// The disk of an acceptor or a learner.
@@ -205,7 +208,7 @@ pub struct Node {
     pub disk: Option<Disk>,
 }
 
-/// A value of the list, shortened for display.
+/// A value of the replicated list, shortened for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Value {
@@ -244,7 +247,7 @@ pub enum Severity {
     Error,
     /// Applications will be affected if something else fails, or if nobody acts.
     Warning,
-    /// Good to know.
+    /// Information that needs no urgent action.
     Info,
 }
 

@@ -16,8 +16,8 @@ pub struct PendingEdit {
     /// The nodes that block the change: proposers with a different file, new members that are down,
     /// and a leader that the file does not list.
     pub waits_for: Vec<String>,
-    /// The proposers of the previously recorded file that do not have this file yet. Only set if
-    /// they are at least half of those proposers.
+    /// The proposers from the previous configuration file that do not have the changed file yet.
+    /// Only set if they are at least half of the proposers in the previous file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_by: Vec<String>,
 }

@@ -19,8 +19,8 @@ use super::{NODE_RESPONSE_TIMEOUT, Target};
 /// How often to poll the nodes and publish their new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The poll interval while the cluster is busy. It is longer, so that watching does not slow the
-/// cluster down.
+/// The poll interval while the cluster is busy. It is longer than usual, so that polling does not
+/// slow the cluster down.
 const POLL_INTERVAL_BUSY: Duration = Duration::from_secs(2);
 
 /// After the first node has sent events, how long to wait for the events of the other nodes. Only
@@ -36,21 +36,27 @@ const EVENTS_PER_RESPONSE_MAX: usize = 200;
 /// A new stream starts with the events of this many recent slots.
 const SLOTS_SHOWN_AT_START: usize = 16;
 
-/// The kinds of events that a slot goes through, in order. A busy cluster has too many of these
-/// events, so they are only shown for a sample of the slots.
+/// The kinds of the protocol events that each slot produces, in the order in which they happen. A
+/// busy cluster has too many of these events, so they are only shown for a sample of the slots.
 const SLOT_EVENT_KINDS: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
 
 /// An event, as `/view-logs` sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(super) struct EventLine {
+    /// The event's sequence number at its node.
     seq: u64,
+    /// When the event happened, in RFC 3339 format.
     at: String,
     kind: String,
     ballot: Option<u64>,
     slot: Option<u64>,
+    /// The id of the other node that the event concerns.
     peer: Option<u8>,
+    /// For the delivery of a slot, the highest list index that the learner has delivered.
     index: Option<u64>,
+    /// For the delivery of a slot, how many values the slot has appended to the list.
     values: Option<u64>,
+    /// For the delivery of a slot that has changed keys, the resulting revision.
     revision: Option<u64>,
     text: String,
 }
@@ -61,16 +67,22 @@ struct PublishedEvent<'e> {
     node: &'e str,
     node_id: u8,
     role: &'static str,
+    /// The event's sequence number at its node.
     seq: u64,
+    /// When the event happened, in RFC 3339 format.
     at: &'e str,
     kind: &'e str,
     ballot: Option<u64>,
     slot: Option<u64>,
+    /// The id of the other node that the event concerns.
     peer: Option<u8>,
+    /// For the delivery of a slot, the highest list index that the learner has delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
+    /// For the delivery of a slot, how many values the slot has appended to the list.
     #[serde(skip_serializing_if = "Option::is_none")]
     values: Option<u64>,
+    /// For the delivery of a slot that has changed keys, the resulting revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     text: &'e str,
@@ -91,12 +103,14 @@ struct NodeEvents {
 }
 
 impl EventLine {
-    /// Returns the event's slot, if the event is one of the steps that a slot goes through.
+    /// Returns the event's slot, if this is one of the routine events of every slot, such as
+    /// `accept` or `deliver`.
     fn slot_if_slot_event(&self) -> Option<u64> {
         self.slot.filter(|_| SLOT_EVENT_KINDS.contains(&self.kind.as_str()))
     }
 
-    /// Returns the sort key. Events of the same millisecond are sorted by slot and step.
+    /// Returns the sort key. Events of the same millisecond are sorted by slot, and then in
+    /// protocol order, such as `propose` before `accept`.
     fn sort_key(&self) -> (&str, Option<u64>, Option<usize>) {
         let step = SLOT_EVENT_KINDS.iter().position(|kind| *kind == self.kind);
         (&self.at, step.and(self.slot), step)
@@ -127,8 +141,8 @@ impl EventCollector {
         }
     }
 
-    /// Polls the nodes and writes their events into `feed`, until `surveys` is closed. The newest
-    /// survey determines which nodes are polled.
+    /// Polls the nodes and writes their events into `feed`, until `surveys` is closed. `surveys`
+    /// carries the newest status of the cluster, which determines the nodes to poll.
     pub(super) async fn run(
         mut self,
         feed: &EventFeed,
@@ -168,7 +182,7 @@ impl EventCollector {
                 Some(seq) if every == 1 => {
                     format!("&since={seq}&wait_ms={}", LONG_POLL_WAIT.as_millis())
                 }
-                // A busy cluster always has events, so there is nothing to wait for.
+                // A busy cluster always has new events, so do not use a long poll.
                 Some(seq) => format!("&since={seq}"),
                 None => String::new(),
             };
@@ -212,9 +226,9 @@ impl EventCollector {
 /// Merges the events of all nodes.
 #[derive(Debug, Default)]
 struct EventMerger {
-    /// `None` until the first events arrive.
+    /// Selects the slots whose events are shown. `None` until the first events arrive.
     sampler: Option<SlotSampler>,
-    /// The steps of slots below this slot are not shown.
+    /// The routine events of lower slots, such as `accept` or `deliver`, are not shown.
     first_shown_slot: u64,
     /// The highest slot of the cluster before the first events arrived.
     highest_slot_at_start: u64,
@@ -233,7 +247,8 @@ impl EventMerger {
         self.sampler.as_ref().map_or(SamplingRule::ALL, SlotSampler::newest_rule)
     }
 
-    /// Must be called about once a second, with the highest slot of the cluster.
+    /// Updates the measured slot rate, which controls the sampling. Must be called about once a
+    /// second, with the highest slot of the cluster.
     fn on_second_elapsed(&mut self, slot: u64) {
         match &mut self.sampler {
             Some(sampler) => sampler.on_second_elapsed(slot),

@@ -16,7 +16,8 @@ const BUFFERED_EVENTS_MAX: usize = 1000;
 pub(super) struct FormattedEvent {
     /// The event's id. Ids increase.
     pub(super) id: u64,
-    /// The event's slot, if the event is one of the steps that a slot goes through.
+    /// The event's slot, if this is one of the routine events of every slot, such as `accept` or
+    /// `deliver`.
     pub(super) slot: Option<u64>,
     pub(super) text: String,
 }
@@ -29,6 +30,7 @@ struct Batch {
     events: Vec<(u64, Option<u64>, Range<usize>)>,
 }
 
+/// The buffered events, oldest first, and what is known about the evicted ones.
 #[derive(Debug, Default)]
 struct Buffer {
     batches: VecDeque<Batch>,
@@ -84,8 +86,9 @@ impl EventFeed {
         self.newest_event_id.send_replace(last.id);
     }
 
-    /// Returns the text of all events after the id `seen`. If the reader has missed evicted events,
-    /// the remaining events of their slots are omitted too, so that no slot is shown incompletely.
+    /// Returns the text of all events after the id `seen`. If some of those events were already
+    /// evicted, the other events of the same slots are omitted too, so that no slot is shown
+    /// incompletely.
     pub(super) fn events_after(&self, seen: u64) -> Vec<Bytes> {
         let log = self.buffer.lock();
         let first_complete_slot =

@@ -21,35 +21,38 @@ pub struct FileReport {
     pub missing_count: u64,
     /// Whether the node keeps damaged files in quarantine, because their repair has not finished.
     pub has_aside: bool,
-    /// The folders with quarantined states that a majority of the learners has contradicted.
+    /// The quarantine folders that keep an old state of this learner, which a majority of the
+    /// learners has contradicted.
     pub outvoted: Vec<String>,
-    /// Whether the node's disk is full, except for a reserve.
+    /// Whether the node's disk is full, apart from the space that the node deliberately keeps free.
     pub is_full: bool,
-    /// The problem that the last disk probe found, such as `has no free inodes`.
+    /// The problem that the last periodic test of the disk found, such as `has no free inodes`.
     pub failure: Option<String>,
     /// How many more free bytes a learner would need to repair its files.
     pub repair_lacks_bytes: u64,
     pub scrub: ScrubReport,
 }
 
-/// The progress of scrubbing, which checks all files of a node in numbered passes.
+/// The progress of scrubbing. A scrub reads all files of a node to detect damage. The scrubs are
+/// numbered in sequence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubReport {
-    /// The number of the last pass that has started.
+    /// The sequence number of the last scrub (check of all files) that has started.
     pub begun: u64,
-    /// The number of the last pass that has finished.
+    /// The sequence number of the last scrub (check of all files) that has finished.
     pub ended: u64,
-    /// The number of the last pass that a caller is waiting for.
+    /// The highest sequence number of a scrub (check of all files) that a caller is waiting for.
     pub wanted: u64,
-    /// How many files the pass has to check. `checked` is how many it has checked so far.
+    /// How many files the scrub has to check for damage. `checked` is how many it has checked so
+    /// far.
     pub files: usize,
     pub checked: usize,
-    /// The first damaged files that the pass has found.
+    /// The names of the first few damaged files that the scrub has found.
     pub found: Vec<String>,
-    /// The error that kept the pass from checking a file, if any.
+    /// The error that kept the scrub from checking a file for damage, if any.
     pub error: Option<String>,
-    /// When the last pass without an error ended, in seconds since 1970.
+    /// When the last check of all files ended without an error, in seconds since 1970.
     pub ended_s: u64,
 }
 

@@ -18,7 +18,8 @@ pub(super) struct DnsLookups {
     unresolved_hosts: BTreeSet<String>,
     /// The hosts whose lookups timed out.
     timed_out_hosts: BTreeSet<String>,
-    /// The hosts that resolve now, but took too long for the survey's request.
+    /// The hosts that resolve now, but whose lookup was too slow for the earlier request to their
+    /// nodes.
     hosts_resolved_too_late: BTreeSet<String>,
 }
 
@@ -49,13 +50,14 @@ impl DnsLookups {
         found
     }
 
-    /// Returns whether a host resolved too late, in which case the nodes should be queried again.
+    /// Returns whether a DNS lookup succeeded only after the request to its nodes had timed out.
+    /// The nodes should then be queried again.
     pub(super) fn has_late_lookups(&self) -> bool {
         !self.hosts_resolved_too_late.is_empty()
     }
 
-    /// Marks nodes whose host did not resolve as down instead of hanging: the request never reached
-    /// them.
+    /// Marks the nodes whose host name did not resolve as down. They would otherwise count as
+    /// hanging, although the request never reached them.
     pub(super) fn mark_unresolved_as_down(&self, mut nodes: Vec<QueriedNode>) -> Vec<QueriedNode> {
         let unresolved = &self.unresolved_hosts | &self.timed_out_hosts;
         for node in nodes.iter_mut().filter(|node| unresolved.contains(&node.target.ask_at.host)) {
@@ -112,6 +114,7 @@ pub(super) fn slow_lookups_finding(
     (!hosts.is_empty()).then(|| host_finding(hosts, nodes, text, advice))
 }
 
+/// Builds a finding about the DNS that concerns the `nodes` on these `hosts`.
 fn host_finding(
     hosts: &BTreeSet<String>,
     nodes: &[QueriedNode],

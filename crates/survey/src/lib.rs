@@ -73,7 +73,7 @@ pub use table::{MachineStage, TableMachine, TableReport};
 
 use self::cluster::Machine;
 
-/// How long a node may take to respond to a survey.
+/// How long a node may take to respond to a status query.
 const NODE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout that replaces `NODE_RESPONSE_TIMEOUT` when the network, rather than the node, may be
@@ -87,12 +87,12 @@ pub struct Plan {
     pub cluster: String,
     /// The time of the survey, in UTC.
     pub at: String,
-    /// The name of the node that runs the survey. `None` if another process, such as a command,
-    /// runs it.
+    /// The name of the node that queries the others. `None` if another process, such as a command,
+    /// does so.
     pub asked: Option<String>,
     /// The nodes to query.
     pub nodes: Vec<Target>,
-    /// The machines, if the configuration has them.
+    /// The machines, if the configuration groups its nodes into machines.
     pub machines: Vec<Machine>,
     /// The size at which an acceptor's journal is full, in bytes.
     pub journal_bytes_max: u64,
@@ -100,11 +100,11 @@ pub struct Plan {
     pub restarts: BTreeMap<NodeId, u64>,
     /// How often the leader has changed in the last ten minutes.
     pub leader_changes: u64,
-    /// Whether the process that runs the survey can also kill, pause and start nodes.
+    /// Whether the process that queries the nodes can also kill, pause and start them.
     pub controls: bool,
 }
 
-/// A node that a survey queries.
+/// A node whose status is queried, with its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// The node's id.
@@ -119,14 +119,14 @@ pub struct Target {
     pub api: Address,
     /// The address of the node's monitor port, if it is known.
     pub monitor: Option<Address>,
-    /// The address to which the survey sends its requests.
+    /// The address to which status queries for this node are sent.
     pub ask_at: Address,
-    /// The path prefix that selects this node at these addresses. Empty if the node has its own
-    /// ports.
+    /// The URL path prefix that selects this node, if the nodes of its machine share their ports.
+    /// Empty if the node has its own ports.
     pub prefix: String,
-    /// Whether the node is a member of the epoch: an acceptor that votes, or a learner that counts
-    /// as a copy of the data. All configured nodes are assumed to be members until a node reports
-    /// the actual members.
+    /// Whether the node is a member of the epoch: an acceptor that votes, or a learner that the
+    /// cluster relies on to keep the data. All configured nodes are assumed to be members until a
+    /// node reports the actual members.
     pub votes: bool,
     /// Whether a user has paused the node's process.
     pub is_paused: bool,

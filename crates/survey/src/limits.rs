@@ -17,11 +17,11 @@ pub struct Used {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum Limited {
-    /// The busy connections of a port.
+    /// The limit on the busy connections at this port.
     Connections { port: u16 },
-    /// The memory of watches, in bytes.
+    /// The limit on the memory for watches, in bytes.
     Watches,
-    /// A limit that only a newer version knows.
+    /// A limit that a node of a newer version has reported, and that this version does not know.
     #[serde(other)]
     Unknown,
 }

@@ -17,7 +17,7 @@ use super::events::EventCollector;
 use super::feed::EventFeed;
 use super::{Cluster, Plan, Surveyor, Target};
 
-/// The shortest time between two surveys.
+/// The shortest time between two surveys, each of which queries all nodes for their status.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long events are still collected after the last reader has left, in case the reader is just
@@ -27,23 +27,25 @@ const COLLECT_AFTER_LAST_READER_FOR: Duration = Duration::from_secs(5);
 /// How many chunks of the stream may be queued for one reader.
 const QUEUED_CHUNKS_PER_READER_MAX: usize = 4;
 
-/// Supplies the list of nodes for each survey.
+/// Supplies the list of nodes to query, each time that the cluster's status is collected.
 pub trait Source: Send + Sync + 'static {
-    /// Returns the plan for the next survey.
+    /// Returns the nodes to query next, and the facts that they do not report themselves.
     fn plan(&self) -> impl Future<Output = Plan> + Send;
 }
 
-/// The result of a survey, with its JSON already serialized.
+/// One report on the cluster's status, with its JSON already serialized.
 #[derive(Debug)]
 pub(super) struct SurveySnapshot {
     pub(super) cluster: Cluster,
+    /// The nodes that were queried for this report.
     pub(super) targets: Vec<Target>,
-    /// The JSON up to, and excluding, the value of the last field `send`, which differs between
-    /// ports.
+    /// The report's JSON, cut off before the value of its last field, `send`. That value is the
+    /// path for appending list values, and differs between the ports that serve the report.
     json_without_send_field: String,
 }
 
-/// The end of the JSON if `send` is null, as it is on a port that accepts no values.
+/// The end of the report's JSON if its last field, `send`, is null. That is the case on a port at
+/// which callers cannot append list values.
 const NULL_SEND_SUFFIX: &str = "null}";
 
 impl SurveySnapshot {
@@ -53,7 +55,8 @@ impl SurveySnapshot {
         Self { cluster, targets, json_without_send_field: json }
     }
 
-    /// Returns the complete JSON for a port that accepts values at the path `send`.
+    /// Returns the report's complete JSON. `send` is the path at which the responding port accepts
+    /// new list values, if any.
     fn json_with_send_path(&self, send: Option<&str>) -> String {
         match send {
             Some(path) => format!("{}\"{path}\"}}", self.json_without_send_field),
@@ -62,7 +65,7 @@ impl SurveySnapshot {
     }
 }
 
-/// The last survey and its start time.
+/// The last report on the cluster's status, and when its queries began.
 type LastSurvey = Option<(Instant, Arc<SurveySnapshot>)>;
 
 /// Serves `GET /cluster` and `GET /cluster/events`. All callers share at most one survey per
@@ -70,10 +73,15 @@ type LastSurvey = Option<(Instant, Arc<SurveySnapshot>)>;
 /// runs no surveys.
 #[derive(Debug)]
 pub struct Live<S> {
+    /// Supplies the list of nodes to query.
     source: S,
     client: HttpClient,
+    /// Queries the nodes, and caches the last report. The lock allows only one round of queries at
+    /// a time.
     surveys: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
+    /// The event stream that all readers share, if it is running.
     stream: Mutex<Weak<SharedEventStream>>,
+    /// Cancelled when the node stops accepting requests.
     closing: CancellationToken,
     tracker: TaskTracker,
 }
@@ -82,6 +90,7 @@ pub struct Live<S> {
 #[derive(Debug)]
 struct SharedEventStream {
     feed: EventFeed,
+    /// The newest report on the cluster's status, for the readers of the stream.
     surveys: watch::Sender<Option<Arc<SurveySnapshot>>>,
 }
 
@@ -98,8 +107,9 @@ impl<S: Source> Live<S> {
         Arc::new(Self { source, client, surveys, stream: Mutex::default(), closing, tracker })
     }
 
-    /// Returns the response to `GET /cluster`. With `fresh`, the survey started no earlier than
-    /// this call. `send` is the path at which this port accepts values.
+    /// Returns the response to `GET /cluster`. With `fresh`, the nodes are queried after this call
+    /// began, so no older cached report is used. `send` is the path at which this port accepts new
+    /// list values.
     pub async fn cluster(self: &Arc<Self>, fresh: bool, send: Option<&str>) -> Response<Body> {
         match self.cached_or_new_survey(fresh.then(Instant::now)).await {
             Some(survey) => json_bytes(StatusCode::OK, survey.json_with_send_path(send).into()),
@@ -124,9 +134,9 @@ impl<S: Source> Live<S> {
         sse::stream(body)
     }
 
-    /// Returns the last survey if it is less than a second old, or else runs a new one. If `since`
-    /// is given, a survey that started earlier is not accepted, and this waits until the next
-    /// survey is due. Returns `None` during shutdown.
+    /// Returns the cached status report if it is less than a second old, or else queries the nodes
+    /// again. If `since` is given, a report that began earlier is not accepted, and this waits
+    /// until the next report is due. Returns `None` during shutdown.
     async fn cached_or_new_survey(
         self: &Arc<Self>,
         since: Option<Instant>,
@@ -145,8 +155,8 @@ impl<S: Source> Live<S> {
             sleep_until(next).await;
         };
         let live = Arc::clone(self);
-        // Run the survey in its own task. Otherwise a caller that disconnects would cancel it for
-        // all other callers.
+        // Query the nodes in a separate task. Otherwise a caller that disconnects would cancel the
+        // queries for all other callers.
         let survey = self.tracker.spawn(async move {
             let begun = Instant::now();
             let plan = live.source.plan().await;
@@ -183,8 +193,8 @@ impl<S: Source> Live<S> {
         stream
     }
 
-    /// Publishes a survey to `stream` every second. Returns when there has been no reader for
-    /// `COLLECT_AFTER_LAST_READER_FOR`.
+    /// Publishes a new status report to `stream` every second. Returns when there has been no
+    /// reader for `COLLECT_AFTER_LAST_READER_FOR`.
     async fn publish_surveys_while_read(self: &Arc<Self>, stream: &Arc<SharedEventStream>) {
         let mut last_read = Instant::now();
         loop {
@@ -192,7 +202,8 @@ impl<S: Source> Live<S> {
             {
                 // Hold the lock, so that no reader can join between the check and the shutdown.
                 let mut running = self.stream.lock();
-                // This task has one reference, and each reader has one.
+                // This task holds one reference to the stream, and each reader holds another. So a
+                // count above 1 means that there are readers.
                 if Arc::strong_count(stream) > 1 {
                     last_read = begun;
                 } else if last_read.elapsed() >= COLLECT_AFTER_LAST_READER_FOR {
@@ -210,12 +221,12 @@ impl<S: Source> Live<S> {
 }
 
 impl SharedEventStream {
-    /// Sends surveys and events to one reader until its connection closes. `seen` is the id of the
-    /// last event that the reader has. A slow reader misses events and surveys.
+    /// Sends status reports and protocol events to one reader until its connection closes. `seen`
+    /// is the id of the last event that the reader has. A slow reader misses events and reports.
     async fn serve(&self, mut to: BodySender, mut seen: u64, send: Option<&'static str>) {
         let mut events = self.feed.subscribe();
         let mut surveys = self.surveys.subscribe();
-        // Start by sending the survey and the events that already exist.
+        // Start by sending the status report and the events that already exist.
         events.mark_changed();
         surveys.mark_changed();
         loop {
@@ -242,7 +253,7 @@ impl SharedEventStream {
     }
 }
 
-/// Formats a survey as a server-sent event.
+/// Formats a report on the cluster's status as a server-sent event.
 fn survey_event(survey: &SurveySnapshot, send: Option<&str>) -> Bytes {
     format!("event: cluster\ndata: {}\n\n", survey.json_with_send_path(send)).into()
 }

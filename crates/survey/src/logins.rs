@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// A series of failed logins of one user.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FailingLogins {
-    /// The user's name. `None` if no user has the name: it is not recorded, because people
-    /// sometimes type their password as the name.
+    /// The user's name, or `None` if no such user exists. An unknown name is not recorded, because
+    /// people sometimes type their password as the name.
     pub user: Option<String>,
     /// How many logins have failed.
     pub count: u64,
@@ -19,7 +19,7 @@ pub struct FailingLogins {
 /// A gap in authentication that would let a caller impersonate a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opening {
-    /// A description of the gap.
+    /// A description of the gap in authentication.
     pub text: String,
     /// How to close the gap.
     pub advice: String,

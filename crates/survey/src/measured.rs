@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Latency;
 
-/// The metrics that a survey uses.
+/// The metrics of one node that are needed to diagnose the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Measured {
@@ -14,7 +14,7 @@ pub struct Measured {
     pub config: Option<String>,
     /// How many changed settings wait for a restart.
     pub config_waits: u64,
-    /// Whether the node has refused the changed file.
+    /// Whether the node has refused its changed configuration file.
     pub config_refused: bool,
     /// When the node's certificate expires, in seconds since 1970; 0 without TLS.
     pub certificate_ends_s: u64,
@@ -80,6 +80,7 @@ impl From<Vec<(Option<f64>, u64)>> for Histogram {
 }
 
 impl Histogram {
+    /// Adds a bucket from one line of Prometheus text. Ignores a line that cannot be parsed.
     fn push_parsed_bucket(&mut self, labels: &str, count: &str) {
         let bound = label_value(labels, "le");
         let bound = bound.and_then(|bound| match bound.as_str() {

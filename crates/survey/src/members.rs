@@ -8,9 +8,9 @@ use super::Target;
 use super::ask::{NodeState, QueriedNode, QueryFailure};
 use super::cluster::Votes;
 
-/// Sets `votes` according to the newest epoch that any node reports. Members that are not in
-/// `nodes` are added as nodes that are down. If no node reports the members, all configured nodes
-/// remain members.
+/// Sets the `votes` flag of each acceptor and learner, which says whether it is a member of the
+/// newest epoch that any node reports. Members that are not in `nodes` are added as nodes that are
+/// down. If no node reports the members, all configured nodes remain members.
 pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
     let knowing =
         nodes.iter().filter_map(QueriedNode::state).filter(|state| !state.voters.is_empty());
@@ -25,7 +25,8 @@ pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
     nodes.sort_by_key(|node| node.target.id);
 }
 
-/// Returns the ids of the learners that count as copies. Older proposers report only their names.
+/// Returns the ids of the learners that are members of the epoch. Proposers of older versions
+/// report only their names.
 fn member_learner_ids(state: &NodeState, nodes: &[QueriedNode]) -> Option<Vec<u64>> {
     let id = |name: &String| {
         let named = nodes.iter().find(|node| node.target.name == *name);
@@ -37,6 +38,8 @@ fn member_learner_ids(state: &NodeState, nodes: &[QueriedNode]) -> Option<Vec<u6
         .or_else(|| state.learner_names.as_ref()?.iter().map(id).collect())
 }
 
+/// Marks the nodes of `role` as members if their id is in `members`, and adds entries for members
+/// that are missing from `nodes`.
 fn mark_members_of_role(nodes: &mut Vec<QueriedNode>, role: Role, members: &[u64]) {
     for node in nodes.iter_mut().filter(|node| node.target.role == role) {
         node.target.votes = members.contains(&node.target.id.get().into());

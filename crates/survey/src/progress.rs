@@ -9,11 +9,11 @@ use super::ask::{NodeReport, QueriedNode};
 use super::cluster::Rates;
 use super::measured::{Histogram, count_as_f64};
 
-/// Surveys that are further apart yield no rates, because their average would say little about the
-/// present.
+/// If two queries of a node are further apart than this, no rates are computed from them, because
+/// their average would say little about the present.
 const TIME_BETWEEN_SURVEYS_MAX: Duration = Duration::from_secs(10);
 
-/// What a node did between two surveys.
+/// What a node did between two consecutive status queries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeActivity {
     elapsed_seconds: f64,

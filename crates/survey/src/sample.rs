@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 
-/// Up to this many slots per second, all are shown.
+/// Up to this many slots per second, the events of all slots are shown. Above it, slots are
+/// sampled.
 const UNSAMPLED_SLOTS_PER_S_MAX: u64 = 16;
 
-/// In a busier cluster, at most this many slots per second are shown.
+/// While slots are sampled, the events of at most this many slots per second are shown.
 const SAMPLED_SLOTS_PER_S_MAX: u64 = 8;
 
 /// How many sampling rules are kept. Older rules are still needed for events that arrive late.
@@ -16,7 +17,7 @@ const KEPT_RULES_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SamplingRule {
     pub(super) from_slot: u64,
-    /// A power of two.
+    /// The sampling interval, a power of two. Only slots that are a multiple of it are shown.
     pub(super) every: u64,
 }
 
@@ -30,7 +31,7 @@ impl SamplingRule {
 /// has reported yet.
 #[derive(Debug)]
 pub(super) struct SlotSampler {
-    /// Sorted by `from_slot`.
+    /// The sampling rules, sorted by `from_slot`. Each applies until the next one begins.
     rules: VecDeque<SamplingRule>,
     /// The highest slot that a node has reported.
     highest_slot: u64,
@@ -55,8 +56,9 @@ impl SlotSampler {
         slot.is_multiple_of(rule.or(self.rules.front()).map_or(1, |rule| rule.every))
     }
 
-    /// Records the highest of some new slots. Must be called before [`SlotSampler::is_slot_shown`]
-    /// is called for them. If this second has too many slots already, switches to a sparser rule.
+    /// Records that the cluster has reached `slot`. If the current second already has too many
+    /// slots, samples fewer of them from now on. Must be called before
+    /// [`SlotSampler::is_slot_shown`] is called for new slots.
     pub(super) fn observe_slot(&mut self, slot: u64) {
         if slot <= self.highest_slot {
             return;
@@ -68,23 +70,24 @@ impl SlotSampler {
         self.highest_slot = slot;
     }
 
-    /// Switches to a denser rule if the load has fallen. Must be called about once a second, with
-    /// the cluster's highest slot.
+    /// Shows a larger share of the slots if the load has fallen. Must be called about once a
+    /// second, with the cluster's highest slot.
     pub(super) fn on_second_elapsed(&mut self, slot: u64) {
         self.observe_slot(slot);
         let slots = self.highest_slot - self.second_start_slot;
         let every = sampling_interval_for(slots);
         if every < self.newest_rule().every {
-            // Requests with the previous, sparser rule may still be in flight. Their responses omit
-            // events of the next slots, so start the new rule about a second's worth of slots
-            // later.
+            // Polls that use the previous, larger sampling interval may still be in flight. Their
+            // responses omit events of the next slots, so start the new rule about a second's worth
+            // of slots later.
             self.add_rule(SamplingRule { from_slot: self.highest_slot + slots + 1, every });
         }
         self.second_start_slot = self.highest_slot;
     }
 
     fn add_rule(&mut self, rule: SamplingRule) {
-        // This also drops rules that have not taken effect yet.
+        // Drop the rules that would begin at or after the new rule, including those that have not
+        // taken effect yet.
         self.rules.retain(|known| known.from_slot < rule.from_slot);
         if self.rules.len() == KEPT_RULES_MAX {
             self.rules.pop_front();

@@ -15,26 +15,28 @@ use super::members::{count_members, mark_members};
 use super::progress::{NodeActivity, rates};
 use super::{Plan, SLOW_NETWORK_TIMEOUT, hosts};
 
-/// How long to wait before the second survey that confirms a finding.
+/// How long to wait before the nodes are queried again, to confirm a problem that may be transient.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(300);
 
-/// Runs surveys. Keep one `Surveyor` for repeated surveys: it compares each survey with the
-/// previous one, to compute rates and to confirm findings that may be transient.
+/// Queries all nodes and diagnoses the cluster, which is called a survey. Keep one `Surveyor` for
+/// repeated surveys: it compares each survey with the previous one, to compute rates and to confirm
+/// problems that may be transient.
 #[derive(Debug)]
 pub struct Surveyor {
     client: HttpClient,
     /// The last report of each node.
     previous_reports: BTreeMap<NodeId, NodeReport>,
-    /// The possibly transient findings of the last survey. They are reported only if the next
-    /// survey finds them again.
+    /// The possibly transient problems that the previous round of queries found. They are reported
+    /// only if the next round finds them again.
     previous_tentative_findings: Vec<Finding>,
-    /// Whether the last survey found lost or mixed directories.
+    /// Whether the previous round of queries found lost data directories, or directories of two
+    /// different clusters.
     had_directory_finding: bool,
 }
 
 impl Surveyor {
-    /// Creates a surveyor that sends its requests with `client`. If `client` is bound to a cluster
-    /// name, nodes of other clusters are treated as foreign.
+    /// Creates a surveyor that queries the nodes with `client`. If `client` is bound to a cluster
+    /// name, a node that responds with another name is reported as belonging to another cluster.
     #[must_use]
     pub fn new(client: HttpClient) -> Self {
         Self {
@@ -59,7 +61,8 @@ impl Surveyor {
             self.retry_if_network_is_slow(plan, lookups.mark_unresolved_as_down(nodes)).await;
         let (mut cluster, needs_confirmation) = self.build_report(plan, nodes);
         if needs_confirmation {
-            // Survey again, so that a node that was only busy for a moment is not reported.
+            // Query the nodes again, so that a node that was only busy for a moment is not
+            // reported.
             sleep(CONFIRMATION_DELAY).await;
             let nodes = lookups.mark_unresolved_as_down(
                 self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await,
@@ -103,7 +106,8 @@ impl Surveyor {
         nodes
     }
 
-    /// Builds the report. Also returns whether another survey is needed to confirm findings.
+    /// Builds the cluster report. Also returns whether the nodes must be queried again, to confirm
+    /// problems that may be transient.
     fn build_report(&mut self, plan: &Plan, mut nodes: Vec<QueriedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
@@ -118,7 +122,8 @@ impl Surveyor {
             ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
         let Findings { mut confirmed, tentative } = view.findings();
         // The nodes respond at different moments, so a cluster that is just forming can look as if
-        // it had lost directories. The advice for that is drastic, so confirm such a finding.
+        // it had lost data directories. The advice for that is drastic, so confirm it with a second
+        // round of queries.
         let directory_kinds = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
         let has_directory_finding =
             confirmed.iter().any(|finding| directory_kinds.contains(&finding.kind.as_str()));
@@ -164,9 +169,10 @@ impl Surveyor {
 }
 
 /// Returns whether network latency may explain why nodes have timed out, so that the advice to
-/// restart them would be wrong. That is the case if all nodes are silent, since it is unlikely that
-/// all of them hang, or if round trips are long: the first request over TLS takes three round
-/// trips.
+/// restart them would be wrong. There are two such cases:
+///
+/// - No node has responded. It is unlikely that all of them hang.
+/// - Round trips are long. The first request over TLS takes three round trips.
 fn may_network_be_slow(nodes: &[QueriedNode]) -> bool {
     let round_trips = nodes.iter().filter_map(QueriedNode::state).map(|it| &it.round_trips_us);
     let is_far = |us: &u64| Duration::from_micros(*us) >= super::NODE_RESPONSE_TIMEOUT / 4;
@@ -180,8 +186,9 @@ fn is_same_problem(one: &Finding, other: &Finding) -> bool {
     one.kind == other.kind && one.nodes == other.nodes
 }
 
-/// Marks nodes of another cluster with the same name as foreign. The right epoch is the one that
-/// most acceptors report, with the number of all nodes as a tie-breaker.
+/// Detects nodes that belong to another cluster with the same name, and replaces their reports with
+/// an error. The epoch that most acceptors report identifies the right cluster. In a tie, the epoch
+/// that most nodes of any role report wins.
 fn mark_foreign_epochs(nodes: &mut [QueriedNode], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
     let epoch_of = |node: &QueriedNode| node.report()?.epoch.clone();

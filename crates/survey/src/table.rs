@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 /// One node's view of the table of machines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TableReport {
-    /// The number of the epoch that the table belongs to.
+    /// The number of the epoch that contains this table of machines.
     pub epoch: u64,
     /// The machines in the table.
     pub machines: Vec<TableMachine>,
     /// A digest of the node's configuration file. It excludes the list of machines, which may
     /// legitimately be out of date.
     pub settings: String,
-    /// If the node ignores the machines in its configuration file, what is wrong with the offending
-    /// line.
+    /// Why a line in the list of machines in the node's configuration file is invalid, if one is.
+    /// The node then ignores that list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub void_line: Option<String>,
 }
@@ -40,13 +40,13 @@ pub struct TableMachine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MachineStage {
-    /// The machine was added, but has not started yet.
+    /// The machine was added to the cluster, but has not started yet.
     Unstarted,
     /// The machine will vote once it has caught up.
     CatchingUp,
     /// The machine will vote only after it is promoted.
     NotVoting,
-    /// The machine votes, but has not responded at its new address yet.
+    /// The machine votes. Its address was changed, and it has not responded at the new address yet.
     Moving,
     /// The machine votes.
     Voting,
@@ -70,7 +70,8 @@ impl TableMachine {
 }
 
 impl MachineStage {
-    /// Returns the phrase that follows the name of a machine at this stage in a sentence.
+    /// Returns a phrase that describes a machine at this stage, such as `does not vote`. It follows
+    /// the machine's name in a sentence.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {

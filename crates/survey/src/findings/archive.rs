@@ -9,12 +9,13 @@ use paxosd_core::types::Role;
 use super::{ClusterView, Kind, finding};
 use crate::cluster::{Archived, Destination, Finding, Severity};
 
-/// If `backup.max_age_s` is not set, an archive that is older than this and behind the log gets a
-/// finding of severity `Info`.
+/// If `backup.max_age_s` is not set, an archive (continuous backup) is reported with the severity
+/// `Info` once it is older than this many seconds and lacks newer slots.
 const ARCHIVE_AGE_FOR_INFO_FINDING_S: u64 = 600;
 
 impl ClusterView<'_> {
-    /// Returns the newest archiver report that any learner has.
+    /// Returns the newest progress report that any learner has from an archiver, the process that
+    /// continuously backs up the log.
     pub(crate) fn newest_archive_report(&self) -> Option<Archived> {
         self.nodes.iter().filter_map(|node| node.state()?.archive).min_by_key(|it| it.age_s)
     }
@@ -30,6 +31,7 @@ impl ClusterView<'_> {
         all.into_iter().filter(|destination| named.insert(&destination.url)).cloned().collect()
     }
 
+    /// Reports an archive (continuous backup) that is older than `backup.max_age_s` allows.
     pub(super) fn archive_late_finding(&self) -> Option<Finding> {
         let limits = self
             .with_role(Role::Learner)
@@ -47,6 +49,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::ArchiveLate, &[], text, advice))
     }
 
+    /// Reports an archive (continuous backup) that has not followed the log for a long time.
     fn archiver_stopped_finding(&self) -> Option<Finding> {
         let slot = self
             .with_role(Role::Learner)

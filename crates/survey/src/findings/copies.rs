@@ -10,6 +10,8 @@ use crate::ask::QueriedNode;
 use crate::cluster::Severity;
 
 impl ClusterView<'_> {
+    /// Reports learners that are not members of the epoch, and a cluster in which only one learner
+    /// is a member.
     pub(super) fn check_data_copies(&self, found: &mut Findings) {
         let (counted, others): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
             self.with_role(Role::Learner).partition(|node| node.target.votes);
@@ -37,8 +39,8 @@ impl ClusterView<'_> {
                 singular_or_plural(&others, "does not count as a copy", "do not count as copies"),
                 singular_or_plural(&others, "this learner has", "these learners have"),
             );
-            // A machine whose acceptor votes but whose learner does not count helps to choose
-            // writes, but does not preserve them. That deserves a warning.
+            // Raise the severity if a machine's acceptor is a member, but its learner is not. Such
+            // a machine helps to choose writes, but the cluster cannot rely on it to keep them.
             let votes =
                 |name: &String| self.node_named(name).is_some_and(QueriedNode::is_voting_acceptor);
             let mut machines = others.iter().filter_map(|node| self.machine_of(node));

@@ -15,18 +15,23 @@ use crate::{FailingLogins, Opening};
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Credentials {
-    /// Why the node refuses the current contents of one of these files.
+    /// Why the node refuses the current contents of its token, key or certificate files.
     refused: Option<String>,
+    /// The earliest expiry in the node's certificate chain.
     expiry: Option<Expiry>,
+    /// When each certificate in the node's chain is due for renewal.
     renewals: Vec<Renewal>,
     /// The digest of the node's token file. Empty if there is no file.
     tokens: Option<String>,
-    /// Whether the node was started with `api.users`.
+    /// Whether the node was started with the setting `api.users`, and so authenticates callers as
+    /// the cluster's users.
     obeys_users: bool,
     /// How many users the node knows.
     users: Option<u64>,
-    /// Whether `auth enable` is in force, according to the log of a learner in the node's process.
+    /// Whether authentication was turned on with `auth enable`, according to a learner in the
+    /// node's process.
     users_enabled: bool,
+    /// The gaps in authentication that would let a caller impersonate a node.
     openings: Vec<Opening>,
     failing_logins: Vec<FailingLogins>,
 }
@@ -41,6 +46,8 @@ impl ClusterView<'_> {
         found.tentative.extend(self.tokens_differ_finding());
     }
 
+    /// Reports each gap in authentication that would let a caller impersonate a node on the peer
+    /// port.
     fn open_peer_port_findings(&self) -> Vec<Finding> {
         let mut kinds = BTreeMap::new();
         for node in self.nodes {
@@ -85,6 +92,7 @@ impl ClusterView<'_> {
         findings.collect()
     }
 
+    /// Reports nodes that run without the setting `api.users`, although the cluster has users.
     fn users_ignored_finding(&self) -> Option<Finding> {
         let answering = self.nodes.iter().filter(|node| !node.fails_health_check(ACCESS_CHECK));
         let reports = answering.filter_map(|node| Some((node, &node.state()?.credentials)));
@@ -156,8 +164,9 @@ impl ClusterView<'_> {
     }
 }
 
-/// Returns the certificate in a node's chain that is due for renewal. Older nodes report only the
-/// earliest expiry, or only that of their own certificate in a metric.
+/// Returns the certificate in a node's chain that is due for renewal, if any. Nodes of older
+/// versions send no renewal times. For them, this uses the chain's earliest expiry, or else the
+/// metric with the expiry of their own certificate.
 fn certificate_due_for_renewal(node: &QueriedNode) -> Option<Expiry> {
     let report = node.report()?;
     let Credentials { expiry, renewals, .. } = &report.state.credentials;

@@ -10,6 +10,8 @@ use crate::cluster::Finding;
 use crate::files::FileReport;
 
 impl ClusterView<'_> {
+    /// Reports damaged files, failing disks, lost values, and learner states that the majority has
+    /// contradicted.
     pub(super) fn check_damage(&self, found: &mut Findings) {
         found.confirmed.extend(self.values_lost_finding());
         for node in self.nodes {
@@ -84,7 +86,8 @@ impl ClusterView<'_> {
         finding(Kind::FilesDamaged, &[node], text, advice)
     }
 
-    /// Returns the finding for values that every responding learner has either lost or deleted.
+    /// Reports list values that can no longer be read, because every responding learner has either
+    /// lost or deleted them.
     fn values_lost_finding(&self) -> Option<Finding> {
         let (silent, answering): (Vec<&QueriedNode>, Vec<&QueriedNode>) =
             self.with_role(Role::Learner).partition(|node| node.state().is_none());

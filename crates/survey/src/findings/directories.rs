@@ -71,8 +71,8 @@ impl ClusterView<'_> {
         if restored.is_empty() || old.is_empty() || self.quorum.have >= self.quorum.need {
             return None;
         }
-        // Require an emptied acceptor. If acceptors are merely down, the restored learner may still
-        // join a working cluster.
+        // Report this only if some acceptor has an empty directory. If acceptors are merely down,
+        // the restored learner may still join a working cluster.
         self.voting_acceptors()
             .find(|node| node.state().is_some_and(|state| state.voting == Some(false)))?;
         let text = format!(
@@ -119,8 +119,8 @@ impl ClusterView<'_> {
             }
             Some(acceptor) => {
                 match self.machine_of(acceptor).filter(|_| self.was_started_with_etcd_flags()) {
-                    // Advise a replacement: started empty with its old flags, the first member
-                    // would form a new cluster.
+                    // Advise replacing the machine, not restarting it. With an empty directory and
+                    // its old etcd flags, the cluster's first member would form a new cluster.
                     Some(machine) => format!("If those are lost, {}", self.replace_advice(machine)),
                     None => format!(
                         "If those are lost, start with empty ones, and run `paxosd members replace \
@@ -154,8 +154,8 @@ fn was_in_working_cluster(node: &QueriedNode) -> bool {
     let Some(report) = node.report() else { return false };
     let state = &report.state;
     match node.target.role {
-        // Acceptors store the first epoch before it is in force. Only a promise proves that the
-        // epoch was in force.
+        // Acceptors store the first epoch before the cluster has agreed on it. Only a promise to a
+        // proposer proves that the cluster has really worked.
         Role::Acceptor => {
             state.voting == Some(true)
                 && state.highest_promised_number.is_some_and(|ballot| ballot > 0)

@@ -11,8 +11,9 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::QueriedNode;
 
 impl ClusterView<'_> {
-    /// Adds one finding for each place where duplicate processes run. Must run after the check for
-    /// restarts, because it removes the restart findings that the duplicates cause.
+    /// Reports processes that run with the id of another node, once for each address. Such
+    /// duplicates can look like restarts, so this removes those reports, and must run after the
+    /// check for restarts.
     pub(super) fn check_duplicate_processes(&self, found: &mut Findings) {
         let reported = || self.nodes.iter().filter_map(QueriedNode::state).flat_map(|it| &it.twins);
         let mut places = BTreeMap::<(String, String), Vec<&QueriedNode>>::new();
@@ -24,8 +25,8 @@ impl ClusterView<'_> {
             }
         }
         for ((second, real), nodes) in places {
-            // Older nodes cannot tell the two processes apart and gossip about both, which looks
-            // like restarts.
+            // Remove the reports of restarts for these nodes. Nodes of older versions cannot tell
+            // the two processes apart and gossip about both, which looks like restarts.
             found.confirmed.retain(|finding| {
                 let is_about_duplicate =
                     nodes.iter().any(|node| finding.nodes.contains(&node.target.name));
@@ -45,14 +46,16 @@ impl ClusterView<'_> {
     }
 }
 
-/// Returns where the duplicate process is, as a part of a sentence, and where the real node is.
-/// Names ports only if both are on the same host, so that the nodes of a machine share one finding.
+/// Describes two locations for a message: that of the duplicate process, and that of the real node.
+/// Ports are included only if both are on the same host, so that all nodes of a machine get the
+/// same text and are reported together.
 fn describe_duplicate_and_real_address(twin: &DuplicateProcess) -> (String, String) {
     let host = |address: &String| {
         address.parse::<Address>().map_or_else(|_| address.clone(), |address| address.host)
     };
     let real = &twin.node_address;
-    // Both may claim the same address, if it is a host name that now resolves to the new machine.
+    // The duplicate may claim the same address as the real node, if that is a host name that now
+    // resolves to the new machine.
     let (claimed, real) = match twin.address.as_ref().filter(|address| *address != real) {
         Some(address) if host(address) == host(real) => (Some(address.clone()), real.clone()),
         address => (address.map(host), host(real)),

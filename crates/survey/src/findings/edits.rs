@@ -9,10 +9,12 @@ use crate::ask::{ADDRESS_CHECK, QueriedNode};
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
-    /// Reports a pending change of members. Removes the findings about nodes that the change will
-    /// add, because their advice to run a command would be wrong.
+    /// Reports a change of members that a configuration file requests, and that is not applied yet.
+    /// Removes the other findings about the nodes that the change will add, because their advice to
+    /// add them by command would be wrong.
     pub(super) fn check_pending_edit(&self, found: &mut Findings) {
-        // Without a leader, other findings say what to do first.
+        // Without a leader, report nothing here. Other checks report the missing leader, which must
+        // be fixed first.
         let Some(leader) = self.leader else { return };
         let edits = self
             .with_role(Role::Proposer)
@@ -70,8 +72,9 @@ impl ClusterView<'_> {
         listed.is_some_and(|ids| !ids.contains(&node.target.id.get()))
     }
 
-    /// Returns the caveat that must precede the advice to add `nodes`, if an edit may just have
-    /// removed them on purpose. Otherwise returns an empty string.
+    /// Returns a sentence to put before the advice to add `nodes` as members. If the leader's
+    /// configuration file does not list them, the operator may have removed them on purpose, and
+    /// the sentence says so. Otherwise returns an empty string.
     pub(super) fn removal_caveat(&self, nodes: &[&QueriedNode]) -> String {
         let unlisted: Vec<&QueriedNode> =
             nodes.iter().copied().filter(|node| self.is_unlisted_by_leader(node)).collect();
@@ -81,8 +84,8 @@ impl ClusterView<'_> {
         format!("If you have removed {0}, stop {0}. Otherwise ", join_names(&unlisted))
     }
 
-    /// Returns why the edit of the proposer `node` is not in force yet, as the end of a sentence,
-    /// and the advice.
+    /// Explains why the cluster has not applied the member change in the configuration file of the
+    /// proposer `node`. Returns the reason, as the end of a sentence, and the advice.
     fn explain_why_edit_waits(&self, node: &QueriedNode, edit: &PendingEdit) -> (String, String) {
         let name = &node.target.name;
         let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
@@ -95,7 +98,8 @@ impl ClusterView<'_> {
             let lacking = edit.unconfirmed_by.iter().filter(|name| !edit.waits_for.contains(name));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
             let waited = join_with_conjunction(&waited, "and");
-            // A leader that the file removes hands over by itself, unless it runs an older version.
+            // If the changed file removes the leader, the leader hands over by itself. An older
+            // version does not, so also advise a restart.
             let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
                 format!("{same_file} If that does not help, restart {leader}.")
             } else {

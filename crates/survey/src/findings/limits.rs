@@ -9,6 +9,7 @@ use crate::limits::{Limited, Used};
 const LIMIT_NEARLY_REACHED_PERCENT: u64 = 80;
 
 impl ClusterView<'_> {
+    /// Reports nodes whose connections, or memory for watches, are nearly used up.
     pub(super) fn check_limits(&self, found: &mut Findings) {
         for node in self.nodes {
             let all = node.state().into_iter().flat_map(|state| &state.limits);

@@ -10,14 +10,14 @@ use crate::cluster::{Finding, Machine};
 use crate::{MachineStage, TableMachine};
 
 impl ClusterView<'_> {
-    /// Returns the machine of a node, if the configuration has machines.
+    /// Returns the machine that runs `node`, if the configuration groups its nodes into machines.
     pub(super) fn machine_of(&self, node: &QueriedNode) -> Option<&Machine> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&node.target.name))
     }
 
-    /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces.
-    /// Names the nodes' machines where there are any, because with only a part of a machine as
-    /// members, the cluster would survive fewer failures than it seems to.
+    /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces. A
+    /// node that belongs to a machine is replaced by the machine's name. If only some nodes of a
+    /// machine were members, the cluster would survive fewer failures than it seems to.
     pub(super) fn members_command_arguments(&self, nodes: &[&QueriedNode]) -> String {
         let name = |node| {
             self.machine_of(node).map_or_else(|| command_argument(node), |it| it.name.clone())
@@ -39,8 +39,8 @@ impl ClusterView<'_> {
         (join_with_conjunction(&names, "and"), if names.len() == 1 { one } else { many })
     }
 
-    /// Returns the advice to start `enough` of these unresponsive nodes. Names the machine instead
-    /// if all its nodes are down.
+    /// Returns the advice to start `enough` of these unresponsive nodes. If all nodes of a machine
+    /// are down, the advice names the machine instead of its nodes.
     pub(super) fn start_advice(&self, nodes: &[&QueriedNode], enough: usize) -> String {
         start_nodes_sentence(
             nodes,
@@ -89,9 +89,11 @@ impl ClusterView<'_> {
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
     }
 
-    /// Returns the advice for machines that wait to join. An empty machine contacts only the
-    /// machines that it lists, and those may all have been replaced. The advice suggests waiting
-    /// first, because after a restore a machine waits a while by design, and a restart would begin
+    /// Returns the advice for machines that are waiting to join the cluster.
+    ///
+    /// A machine without data contacts only the machines in its own configuration, and those may
+    /// all have been replaced. So it may need a newer list and a restart. But the advice suggests
+    /// waiting first: after a restore, a machine waits a while by design, and a restart would begin
     /// that wait again.
     fn join_advice(&self, names: &str) -> String {
         let list = if self.was_started_with_etcd_flags() {
@@ -102,8 +104,8 @@ impl ClusterView<'_> {
         format!("Check the network. If this lasts 30 seconds, give {names} {list}, and restart it.")
     }
 
-    /// Returns whether `paxosd init` has already prepared a replacement for `machine`. The new
-    /// machine has its own finding.
+    /// Returns whether `paxosd init` has already prepared a replacement for `machine`. The state of
+    /// that replacement is reported separately.
     fn is_being_replaced(&self, machine: &Machine) -> bool {
         self.table_entry(machine).is_some_and(|entry| {
             entry.has_successor
@@ -129,8 +131,9 @@ impl ClusterView<'_> {
             .all(|name| self.node_named(name).is_some_and(QueriedNode::is_unreachable))
     }
 
-    /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
-    /// stay, because they say what no longer works.
+    /// Reports the machines whose nodes are all down in one finding, and removes the warnings about
+    /// their individual nodes. Findings of severity `Error` stay, because they say what no longer
+    /// works.
     pub(super) fn check_machines_down(&self, found: &mut Findings) {
         let down: Vec<&Machine> =
             self.plan.machines.iter().filter(|machine| self.is_machine_down(machine)).collect();
@@ -168,7 +171,8 @@ impl ClusterView<'_> {
         if has_no_spare {
             text += " If one more machine fails, nothing can be written.";
         }
-        // Without a quorum, the members cannot change.
+        // Suggest a replacement only if there is a quorum, because the members cannot be changed
+        // without one.
         if self.has_quorum()
             && let Some(first) = down.iter().find(|machine| !self.is_being_replaced(machine))
         {

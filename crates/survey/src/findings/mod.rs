@@ -98,7 +98,8 @@ kinds! {
     NoProposer = "no_proposer", Error;
     /// There is no leader, although enough acceptors vote.
     NoLeader = "no_leader", Error;
-    /// Writes are refused, because learners were missing for too long.
+    /// Writes are refused because the acceptors' journals are full. They could not be trimmed while
+    /// learners were missing.
     JournalsFull = "journals_full", Error;
     /// No learner serves.
     NoLearner = "no_learner", Error;
@@ -106,11 +107,11 @@ kinds! {
     NoClient = "no_client", Error;
     /// A learner's values differ from those of another learner.
     LearnerDiverged = "learner_diverged", Error;
-    /// The key-value store refuses writes that let it grow.
+    /// The key-value store is full, and refuses writes that would make it grow.
     StoreFull = "store_full", Error;
     /// No node of a machine responds.
     MachineDown = "machine_down", Warning;
-    /// Just enough acceptors vote. One more failure stops writes.
+    /// Exactly a quorum of acceptors is left, so one more failure would stop writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
     /// A member does not respond, and the configuration does not list it.
     MemberUnlisted = "member_unlisted", Warning;
@@ -128,7 +129,8 @@ kinds! {
     Detour = "detour", Warning;
     /// A learner has fewer values than another one.
     LearnerBehind = "learner_behind", Warning;
-    /// The acceptors' journals grow, because learners are missing or slow.
+    /// The acceptors' journals grow, because they cannot be trimmed while learners are down or
+    /// slow.
     JournalsFilling = "journals_filling", Warning;
     /// The key-value store is nearly full.
     StoreFilling = "store_filling", Warning;
@@ -154,34 +156,39 @@ kinds! {
     MemoryTooSmall = "memory_too_small", Info;
     /// A full store would not fit on the disk of a learner.
     DiskTooSmall = "disk_too_small", Info;
-    /// Changed settings wait for a restart.
+    /// Changed settings take effect only after a restart.
     ConfigWaits = "config_waits", Info;
     /// Nodes run with different configuration files.
     ConfigDiffers = "config_differs", Info;
     /// Nodes run different versions of paxosd.
     VersionsDiffer = "versions_differ", Info;
-    /// Some disks are full, except for a reserve. Only a warning while writes still work.
+    /// Some disks are full, apart from the space that nodes deliberately keep free. The severity is
+    /// only `Warning` while writes still work.
     DiskFull = "disk_full", Error;
     /// No responding learner has an intact copy of some values.
     ValuesLost = "values_lost", Error;
     /// A node has damaged files that it has not repaired yet.
     FilesDamaged = "files_damaged", Warning;
-    /// A disk cannot sync or create a file, or its last scrub failed.
+    /// A disk cannot sync or create a file, or the last check of all its files for damage could not
+    /// be completed.
     DiskFailing = "disk_failing", Warning;
     /// A learner does not have the free space that a repair would need.
     NoRepairSpace = "no_repair_space", Warning;
-    /// A learner keeps a quarantined state that a majority of the learners has contradicted.
+    /// A learner's state differed from that of most learners. It has adopted theirs, and still
+    /// keeps its old state in a quarantine folder.
     LearnerOutvoted = "learner_outvoted", Warning;
-    /// Several acceptors vote, but only one learner counts as a copy of the data.
+    /// Several acceptors vote, but only one learner is a member, so old writes depend on its disk
+    /// alone.
     OneCopy = "one_copy", Warning;
-    /// The configuration lists learners that do not count as copies of the data.
+    /// The configuration lists learners that are not members, so acceptors may trim writes before
+    /// these learners have them.
     LearnerNotCounted = "learner_not_counted", Info;
     /// A node has repaired damaged files since it started.
     FilesRepaired = "files_repaired", Info;
-    /// A change of members in the configuration file is not in force yet.
+    /// The cluster has not yet applied a change of members that a configuration file requests.
     EditWaits = "edit_waits", Warning;
-    /// Running nodes have no link to each other. The severity is only `Info` if the nodes reach
-    /// each other, and just the command-line tool cannot reach a port.
+    /// Running nodes have no link to each other. This kind is also used, with the severity `Info`,
+    /// if only the command-line tool cannot reach a port.
     LinkDown = "link_down", Warning;
     /// The cluster would not survive the loss of one machine.
     NoSpareMachine = "no_spare_machine", Warning;
@@ -191,19 +198,20 @@ kinds! {
     TokensDiffer = "tokens_differ", Warning;
     /// The cluster has users, but a node runs without the setting `api.users`.
     UsersIgnored = "users_ignored", Error;
-    /// The archive was last complete too long ago.
+    /// The archive (continuous backup) has not been up to date for too long.
     ArchiveLate = "archive_late", Warning;
-    /// The host of a node does not resolve.
+    /// The host name of a node does not resolve in the DNS.
     HostUnresolved = "host_unresolved", Warning;
     /// The logins of a user keep failing.
     LoginsFail = "logins_fail", Warning;
     /// Users are enabled, but a caller could impersonate a node on the peer port.
     PeerPortOpen = "peer_port_open", Warning;
-    /// A machine in the table of machines has not started, does not vote, or has not moved yet.
+    /// A machine has not completed a membership change: it has not started, does not vote yet, or
+    /// does not respond at its new address yet.
     MemberWaits = "member_waits", Warning;
 }
 
-/// The findings of a survey.
+/// The problems that the checks have found in one survey of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     /// Findings that are reported at once.
@@ -219,8 +227,9 @@ pub(super) struct ClusterView<'s> {
     pub(super) plan: &'s Plan,
     pub(super) nodes: &'s [QueriedNode],
     pub(super) leader: Option<NodeId>,
+    /// How many acceptors are healthy, and how many a quorum needs.
     pub(super) quorum: &'s Votes,
-    /// What the nodes did since the last survey.
+    /// The activity of each node since the previous time that the nodes were queried.
     pub(super) progress: &'s BTreeMap<NodeId, NodeActivity>,
 }
 
@@ -263,8 +272,8 @@ impl ClusterView<'_> {
 
     /// Finds the node called `name`.
     fn node_named(&self, name: &str) -> Option<&QueriedNode> {
-        // Different nodes may use different names for a node that their configuration does not
-        // list, so also match by id.
+        // A node that the configuration does not list may have different names at different nodes,
+        // so also match by id.
         let mut states = self.nodes.iter().filter_map(QueriedNode::state);
         let id = id_in(name).or_else(|| states.find_map(|state| state.unlisted.get(name).copied()));
         let has_id = |node: &QueriedNode| id == Some(node.target.id.get().into());
@@ -285,7 +294,7 @@ fn finding(kind: Kind, nodes: &[&QueriedNode], text: String, advice: impl Into<S
 }
 
 impl Finding {
-    /// Adds the number that the text is about.
+    /// Sets the number that the finding's text mentions, such as a percentage, for scripts to read.
     fn with_value(self, value: u64) -> Self {
         Self { value: Some(value), ..self }
     }

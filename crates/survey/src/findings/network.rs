@@ -11,13 +11,14 @@ use crate::hosts;
 /// Corrupted bytes on a link cause a warning for this many seconds.
 const WARN_AFTER_LINK_CORRUPTION_FOR_S: u64 = 600;
 
-/// These two kinds of findings are not variants of [`Kind`], because a new variant would break code
-/// that matches it exhaustively.
+/// The finding kind for a leader that is far from its quorum. This kind and the next one are not
+/// variants of [`Kind`], because a new variant would break code that matches it exhaustively.
 const LEADER_FAR_KIND: &str = "leader_far";
+/// The finding kind for writes that queue up at a node.
 const WRITES_WAIT_KIND: &str = "writes_wait";
 
-/// A change of leader is suggested only if it would halve the round trip to a quorum, and save at
-/// least this many milliseconds beyond that.
+/// A change of leader is suggested only if the leader's round trip to a quorum is at least twice
+/// that of another proposer, plus this many milliseconds.
 const ROUND_TRIP_GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {

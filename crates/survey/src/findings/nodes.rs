@@ -24,12 +24,13 @@ const CATCH_UP_SECONDS_FOR_WARNING_MIN: f64 = 2.0;
 /// A disk is reported as slow if its median sync takes at least this long.
 const SLOW_SYNC_MS: f64 = 200.0;
 
-/// The minimum number of syncs between two surveys for their median to be meaningful.
+/// The median sync time of a disk is used only if at least this many syncs were measured since the
+/// previous query.
 const SYNCS_FOR_MEDIAN_MIN: u64 = 5;
 
 impl ClusterView<'_> {
-    /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. That
-    /// cause has its own finding.
+    /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. A
+    /// missing quorum or leader is reported separately.
     pub(super) fn is_waiting_for_cluster(&self, node: &QueriedNode) -> bool {
         let failed = node.report().map(|report| &report.failed_checks[..]).unwrap_or_default();
         let is_new = node.state().is_some_and(|state| state.delivered_slot == Some(0));
@@ -39,8 +40,8 @@ impl ClusterView<'_> {
     }
 
     pub(super) fn check_unhealthy_nodes(&self, found: &mut Findings) {
-        // Skip nodes whose directory is part of a larger problem, because the advice for a single
-        // node would mislead.
+        // Skip nodes that are already reported as having lost or mixed-up data directories, because
+        // the advice for a single node would mislead.
         let explained = self.mixed_directories_finding().or_else(|| self.acceptors_lost_finding());
         let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
         for node in self.nodes.iter().filter(|node| !explained.contains(&node.target.name)) {
@@ -131,7 +132,7 @@ impl ClusterView<'_> {
             return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
         }
         if node.target.role == Role::Acceptor && state.files.has_aside {
-            // The finding about its damage says what to do.
+            // The acceptor has damaged files. `check_damage` reports that, with the right advice.
             return None;
         }
         if node.target.role == Role::Acceptor {
@@ -156,9 +157,9 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeUnhealthy, &[node], text, advice))
     }
 
-    /// Returns the finding for the unresponsive nodes of `role`. Returns `None` if a more severe
-    /// finding covers them: when the role has no working node, or when no acceptor is left to
-    /// spare.
+    /// Reports the unresponsive nodes of `role`. Returns `None` if a more severe problem is
+    /// reported for them instead: the role has no working node, or one more acceptor failure would
+    /// stop writes.
     fn nodes_down_finding(&self, role: Role) -> Option<Finding> {
         let is_needed = |node: &&QueriedNode| role != Role::Acceptor || node.is_voting_acceptor();
         let is_down = |node: &&QueriedNode| node.is_unreachable() && node.target.has_address();
@@ -180,8 +181,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeDown, &silent, text, self.start_or_network_advice(&silent)))
     }
 
-    /// Returns a sentence about the risk that the journals fill up, if member learners are among
-    /// the `silent` nodes. Otherwise returns an empty string.
+    /// Returns a sentence that warns that the acceptors' journals may fill up, if `silent`, the
+    /// unresponsive nodes, include member learners. Otherwise returns an empty string.
     fn journal_risk_sentence(&self, silent: &[&QueriedNode]) -> &'static str {
         let is_member_learner =
             |node: &&QueriedNode| node.target.role == Role::Learner && node.target.votes;
@@ -267,7 +268,7 @@ impl ClusterView<'_> {
             let median = syncs
                 .filter(|it| it.count() >= SYNCS_FOR_MEDIAN_MIN)
                 .and_then(|it| it.quantile_ms(0.5));
-            // A very slow disk finishes too few syncs between two surveys for a median, so fall
+            // A very slow disk finishes too few syncs between two queries for a median, so fall
             // back to the node's latest sync time.
             let last = node
                 .state()
@@ -312,7 +313,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::ClientCutOff, &nodes, text, advice))
     }
 
-    /// Returns the finding for running nodes that `node` reaches only through a relay. Both ends
+    /// Reports the running nodes that `node` reaches only through a third node, a relay. Both ends
     /// must report the relay, because a leader keeps using it for a while after the direct link has
     /// recovered.
     fn relayed_links_finding(&self, node: &QueriedNode) -> Option<Finding> {
@@ -367,13 +368,14 @@ impl ClusterView<'_> {
         let name = &node.target.name;
         let behind = self.values_behind(node);
         let text = match behind {
-            // The learner is only behind on keys, or all learners are behind. Its own health check
-            // has the details.
+            // The learner has as many list values as any other. So it is behind only on keys, or
+            // all learners are behind. Its own health check has the details.
             0 => {
                 let reason = node.unhealthy_reason().unwrap_or_default();
                 format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
             }
-            // Only a restore, which skips indices, causes such a large difference.
+            // A restore from a backup can skip a huge range of indices. Nothing else causes such a
+            // large difference.
             _ if behind >= 1 << 40 => format!("{name} does not have the restored data yet."),
             _ => format!("{name} is {} values behind.", with_thousands_separators(behind)),
         };

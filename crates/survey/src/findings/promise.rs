@@ -13,19 +13,22 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::QueriedNode;
 use crate::cluster::{Finding, Severity};
 
-/// A cluster with fewer machines or acceptors than this is not expected to survive a loss.
+/// A cluster with fewer machines or acceptors than this is not expected to survive the loss of a
+/// machine.
 const REDUNDANT_MACHINES_MIN: usize = 3;
 
-/// These warnings describe the last few minutes. They do not explain a present fault, so they do
-/// not suppress the checks in this module.
+/// The kinds of warnings that describe the last few minutes, and not a present fault. Other
+/// warnings suppress the redundancy checks in this module, but these do not.
 const KINDS_ABOUT_PAST_EVENTS: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
 
-/// Findings about lagging learners. A missing link can cause them, so the links are checked even if
-/// one of them is present.
+/// The kinds of findings that mean that learners are behind. A missing link between nodes can be
+/// the cause, so the links are still checked when one of these is reported.
 const LAGGING_LEARNER_KINDS: [Kind; 3] =
     [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
 
 impl ClusterView<'_> {
+    /// Checks that the cluster would survive the loss of any one machine. Mostly skipped if another
+    /// check already gives a warning.
     pub(super) fn check_redundancy(&self, found: &mut Findings) {
         let has = |all: &[Finding], kinds: &[Kind]| {
             all.iter().any(|finding| kinds.iter().any(|kind| finding.kind == kind.word()))
@@ -51,8 +54,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Returns the finding for missing links between running nodes. Links that are unused under the
-    /// current leader will be needed when it fails.
+    /// Reports missing links between running nodes. This includes links that the current leader
+    /// does not use, because they will be needed when that leader fails.
     fn link_down_finding(&self) -> Option<Finding> {
         let lacks_link = |from: &QueriedNode, to: &QueriedNode| {
             let linked = from.state().and_then(|state| state.linked.as_ref());
@@ -82,8 +85,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::LinkDown, &unreached, text, advice))
     }
 
-    /// Returns the finding for members that report themselves as healthy, but do not show that they
-    /// work in the newest epoch.
+    /// Reports member acceptors and learners that pass their health checks, but give no evidence
+    /// that they are working in the newest epoch.
     fn members_outside_newest_epoch_finding(&self) -> Option<Finding> {
         let newest =
             self.nodes.iter().filter_map(QueriedNode::state).map(|it| it.epoch_number).max()?;
@@ -94,7 +97,8 @@ impl ClusterView<'_> {
                 Role::Learner => state.delivered_index.is_some(),
                 Role::Proposer | Role::Client => return false,
             };
-            // Nodes of older versions, which send no `linked`, report too little for this check.
+            // Skip nodes of older versions, which report too little for this check. They are
+            // recognized by the missing field `linked`.
             let must_know = node.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };
@@ -135,8 +139,8 @@ impl ClusterView<'_> {
         let (need, consequence) = match role {
             Role::Acceptor => (majority, "too few acceptors vote"),
             Role::Learner if left.is_empty() => (1, "the old writes are lost"),
-            // A configuration without machines may have just two learners, and simply restart a
-            // lost one.
+            // If the nodes are not grouped into machines, the cluster may have just two learners,
+            // and simply restart a lost one. So do not demand a surviving majority of learners.
             Role::Learner if self.plan.machines.is_empty() => return None,
             Role::Learner => (majority, "the acceptors' journals fill up"),
             Role::Proposer | Role::Client => (1, "nobody can lead"),

@@ -7,13 +7,17 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{NodeReport, QueriedNode};
 use crate::cluster::Finding;
 
-/// Fewer restarts within ten minutes are normal, for example during an upgrade.
+/// A node is reported if it restarts at least this often within ten minutes. Fewer restarts are
+/// normal, for example during an upgrade.
 const RESTARTS_FOR_WARNING_MIN: u64 = 3;
 
-/// Fewer changes of the leader within ten minutes are normal, for example during a rolling restart.
+/// A warning is given if the leader changes at least this often within ten minutes. Fewer changes
+/// are normal, for example during a rolling restart.
 const LEADER_CHANGES_FOR_WARNING_MIN: u64 = 10;
 
 impl ClusterView<'_> {
+    /// Reports frequent restarts and leader changes, problems with configuration files, and mixed
+    /// versions.
     pub(super) fn check_setup(&self, found: &mut Findings) {
         for node in self.nodes {
             let restarts = self.plan.restarts.get(&node.target.id).copied().unwrap_or(0);

@@ -14,8 +14,8 @@ impl ClusterView<'_> {
         self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)
     }
 
-    /// Reports each machine in the table that does not vote yet, or is moving. For a machine that
-    /// does not vote, this replaces the findings about its single nodes.
+    /// Reports each machine that has been added but does not vote yet, or is changing its address.
+    /// For a machine that does not vote, this replaces the findings about its individual nodes.
     pub(super) fn check_joining_or_moving_machines(&self, found: &mut Findings) {
         let Some(table) = self.newest_machine_table() else { return };
         for member in &table.machines {
@@ -39,8 +39,8 @@ impl ClusterView<'_> {
         found.confirmed.extend(self.ignored_machine_list_finding());
     }
 
-    /// Returns the finding for machines that ignore the list of machines in their configuration
-    /// file, because of an invalid line.
+    /// Reports a configuration file that has an invalid line in its list of machines. The nodes
+    /// that use this file ignore that list until the line is corrected.
     fn ignored_machine_list_finding(&self) -> Option<Finding> {
         let why = |node: &QueriedNode| node.state()?.table.as_ref()?.void_line.clone();
         let first = self.nodes.iter().find_map(why)?;
@@ -56,8 +56,9 @@ impl ClusterView<'_> {
         Some(finding(Kind::EditWaits, &nodes, text, advice))
     }
 
-    /// Reports removed machines that are still running. If a removed machine runs this survey and
-    /// sees no quorum, the members are refusing it, so all its other findings are dropped.
+    /// Reports removed machines that are still running. If such a machine is the one that queries
+    /// the cluster, the members refuse its queries, so it sees no quorum. Its other findings are
+    /// then wrong, and are dropped.
     pub(super) fn check_removed_machines(&self, found: &mut Findings) {
         let is_removed =
             |node: &&QueriedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
@@ -77,8 +78,9 @@ impl ClusterView<'_> {
         found.confirmed.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
     }
 
-    /// Handles a survey that runs on a removed machine. That machine never learns the addresses of
-    /// its successors, and must not report them as lost, so this replaces all other findings.
+    /// Handles the case that a removed machine queries the cluster. It never learns the addresses
+    /// of the machines that have replaced it, and would wrongly report them as lost. So this
+    /// replaces all findings with one about the removal.
     pub(super) fn check_survey_on_removed_machine(&self, found: &mut Findings) {
         let Some(table) = self.newest_machine_table().filter(|_| self.leader.is_some()) else {
             return;
@@ -101,8 +103,8 @@ impl ClusterView<'_> {
         *found = Findings { confirmed, tentative: Vec::new() };
     }
 
-    /// Returns the finding for machines that may have missed changes of the members. A machine that
-    /// knows none of the current members refuses their certificates.
+    /// Reports machines that may have missed changes of the members. One symptom is a failed TLS
+    /// handshake, because a machine refuses the certificates of members that it does not know.
     fn outdated_machines_finding(&self, epoch: u64) -> Option<Finding> {
         let is_behind = |node: &&QueriedNode| {
             node.fails_health_check(ACCESS_CHECK)
@@ -130,7 +132,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Returns the advice that moves a machine to its next stage. `None` if it already votes.
+    /// Returns the advice on what to do next so that a joining or moving machine becomes a regular
+    /// voting member. Returns `None` if it already is one.
     fn next_step_advice(
         &self,
         TableMachine { id, name, stage, .. }: &TableMachine,

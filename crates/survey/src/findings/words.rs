@@ -2,7 +2,7 @@
 
 use super::super::ask::{QueriedNode, QueryFailure};
 
-/// A sentence has at most this many names.
+/// A message names at most this many nodes. Longer lists are shortened.
 const NAMES_PER_SENTENCE_MAX: usize = 6;
 
 /// Joins `names` with commas, and with the word `last` before the last name. Shortens a long list.
@@ -45,8 +45,8 @@ pub(super) fn singular_or_plural(
     if nodes.len() == 1 { one } else { many }
 }
 
-/// Describes what is wrong with `nodes`, as in `a and b do not answer and c does not vote`. For
-/// nodes that did respond, it uses the phrase `otherwise`, given in its singular and plural form.
+/// Describes what is wrong with `nodes`, as in `a and b do not answer and c does not vote`.
+/// `otherwise` is the phrase for the nodes that did respond, in its singular and plural form.
 pub(super) fn describe_problems(
     nodes: &[&QueriedNode],
     otherwise: (&'static str, &'static str),
@@ -70,8 +70,8 @@ pub(super) fn describe_problems(
     clauses.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
-/// Returns the advice to start, restart or resume `enough` of these unresponsive nodes, which the
-/// sentence calls `names`.
+/// Returns the advice to start, restart or resume `enough` of these unresponsive `nodes`. The
+/// sentence refers to them by `names`.
 pub(super) fn start_nodes_sentence(
     nodes: &[&QueriedNode],
     names: &[String],

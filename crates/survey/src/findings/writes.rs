@@ -38,6 +38,8 @@ impl ClusterView<'_> {
         self.quorum.have >= self.quorum.need
     }
 
+    /// Reports the problems that currently stop writes or reads, such as a missing quorum or
+    /// leader.
     pub(super) fn check_write_blockers(&self, found: &mut Findings) {
         let mixed = self.mixed_directories_finding();
         let unformed = self.not_formed_finding();
@@ -249,8 +251,9 @@ impl ClusterView<'_> {
                 self.members_command_arguments(&silent)
             );
         }
-        // Suggest adding learners: an edit of the file needs no permission, and a removal would
-        // leave fewer copies.
+        // Suggest adding learners, not removing the lost ones. Adding needs only an edit of the
+        // configuration file, which requires no permission, and a removal would leave fewer copies
+        // of the data.
         let counted = self.with_role(Role::Learner).filter(|node| node.target.votes).count();
         let (learners, them) = match (2 * silent.len() + 1).saturating_sub(counted) {
             1 if counted == 2 => ("a third learner".to_owned(), "it"),
@@ -294,6 +297,8 @@ impl ClusterView<'_> {
         Some(finding(kind, &nodes, text, advice))
     }
 
+    /// Reports the problems that could soon stop writes: no acceptor to spare, or journals that are
+    /// filling up.
     pub(super) fn check_write_risks(&self, found: &mut Findings) {
         let missing = self.missing_acceptors();
         if !missing.is_empty()
