@@ -90,7 +90,7 @@ pub struct Inboxes {
     pub acceptor: Option<AcceptorInbox>,
     /// The inbox of the acceptor's pre-vote responder, the task that replies to heartbeats and to
     /// queries about the leader.
-    pub responder: Option<mpsc::Sender<Input<ToPreVoteResponder, ()>>>,
+    pub witness: Option<mpsc::Sender<Input<ToPreVoteResponder, ()>>>,
     /// The proposer's inbox.
     pub proposer: Option<mpsc::Sender<Input<ToProposer, super::proposer::Call>>>,
     /// The learner's inbox.
@@ -107,7 +107,7 @@ impl Inboxes {
             budget: Budgets::of_process().inbox(role),
             node: Weak::new(),
             acceptor: None,
-            responder: None,
+            witness: None,
             proposer: None,
             learner: None,
             gateway: None,
@@ -152,7 +152,7 @@ impl Inboxes {
                 self.acceptor.as_ref().is_some_and(|inbox| inbox.offer(sorted.acceptor).is_ok());
             dropped += if is_queued { 0 } else { count };
         }
-        dropped += sorted.responder.offer(self.responder.as_ref(), self.budget);
+        dropped += sorted.responder.offer(self.witness.as_ref(), self.budget);
         dropped += sorted.proposer.offer(self.proposer.as_ref(), self.budget);
         dropped += sorted.learner.offer(self.learner.as_ref(), self.budget);
         dropped + sorted.gateway.offer(self.gateway.as_ref(), self.budget)
@@ -169,7 +169,7 @@ impl Inboxes {
                 .peers
                 .with_relay_state(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
-        if let Some(inbox) = &self.responder {
+        if let Some(inbox) = &self.witness {
             send_to_role(inbox, input(node, is_up)).await;
         }
         if let Some(inbox) = &self.proposer {
@@ -241,7 +241,7 @@ impl Deliver for Inboxes {
         let missing =
             |role: &str| BadFrame(format!("a message for a {role}, but this node has none"));
         if !sorted.responder.is_empty() {
-            let inbox = self.responder.as_ref().ok_or_else(|| missing("witness"))?;
+            let inbox = self.witness.as_ref().ok_or_else(|| missing("witness"))?;
             send_to_role(inbox, sorted.responder.into_budgeted_input(self.budget).await).await;
         }
         if !sorted.acceptor.is_empty() {

@@ -242,7 +242,7 @@ mod tests {
     fn acceptor(inputs_max: usize) -> (Arc<Inboxes>, Inbox) {
         let (responder, inbox) = mpsc::channel(inputs_max);
         let mut inboxes = Inboxes::of(Role::Acceptor);
-        inboxes.responder = Some(responder);
+        inboxes.witness = Some(responder);
         (Arc::new(inboxes), inbox)
     }
 

@@ -80,7 +80,7 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
             let (responder, inbox) = mpsc::channel(inputs_max);
             let acceptor = acceptor::start(shared, inbox)?;
             shared.neighbours.acceptor.get_or_init(|| (acceptor.clone(), shared.metrics.clone()));
-            inboxes.responder = Some(responder);
+            inboxes.witness = Some(responder);
             inboxes.acceptor = Some(acceptor.inbox());
             roles.acceptor = Some(acceptor);
         }
