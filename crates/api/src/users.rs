@@ -38,7 +38,7 @@ pub(super) struct UsersService {
 
 /// The body of `POST /users/{id}/token`. It must have exactly one of the two fields.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with `sha256` or `finish`")]
 struct TokenRotationBody {
     /// Starts a rotation: the hash of the new token. Both tokens are valid until it finishes.
     sha256: Option<String>,

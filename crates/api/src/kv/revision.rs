@@ -19,6 +19,7 @@ use crate::response::HttpResult;
 
 /// The body of `POST /revision`.
 #[derive(Deserialize)]
+#[serde(expecting = "an object with `above`")]
 struct RaiseRevisionBody {
     /// The store's revision is raised above this number, normally the newest revision of the store
     /// from which the keys are migrated.
