@@ -399,7 +399,8 @@ impl QueriedNode {
             .is_some_and(|report| report.failed_checks.iter().any(|check| check.name == name))
     }
 
-    /// Returns whether no node has responded at the address, not even one of another cluster.
+    /// Returns whether nothing responds at the address, or the node there is still starting or
+    /// joining. A node of another cluster counts as reachable.
     pub(super) fn is_unreachable(&self) -> bool {
         matches!(
             self.result,
