@@ -94,8 +94,9 @@ pub(super) async fn admit(
         }
         admission.is_unchecked = was_user_check_skipped(shared, route, &admission, request);
     } else if matches!(endpoint, Endpoint::LookUpKeys | Endpoint::ScanRange) {
-        // The body of these lookups states on behalf of which user they are made. Only another node
-        // is trusted to state that, so any other caller counts as unchecked.
+        // These two internal calls name, in their body, the user on whose behalf they read. Only
+        // another node is trusted to name a user. Any other caller is marked as not checked against
+        // the user table.
         admission.is_unchecked = admission.caller != Caller::Node;
     }
     refuse_if_user_check_skipped(shared, &admission)?;
@@ -240,9 +241,10 @@ pub(super) fn refuse_if_user_check_skipped(
     }
 }
 
-/// Returns whether no node has checked the original caller against the user table. That happens if
-/// this node runs without `api.users`, or if such a node has forwarded the call to this learner. A
-/// caller from the token file needs no such check.
+/// Returns whether the call has bypassed the check of its caller against the replicated user table.
+/// A node that runs without the setting `api.users` skips that check. That node can be this one, or
+/// the node that forwarded the call to this learner. A caller from the token file needs no such
+/// check.
 fn was_user_check_skipped(
     shared: &Shared,
     RouteTarget { needs, endpoint }: RouteTarget,

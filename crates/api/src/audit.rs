@@ -1,5 +1,5 @@
-//! Writes to the audit trail: refused calls, and calls whose route alone identifies the action,
-//! such as backups and administrative calls.
+//! Writes entries to the audit trail. This module records refused calls. It also records calls for
+//! which the URL path is enough to tell what was done, such as backups and administrative calls.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ impl AuditedCall {
         request: &Request<B>,
         audits_writes: impl FnOnce() -> bool,
     ) -> Self {
-        // A change of the users gets its own audit entry elsewhere.
+        // A change of the users is audited separately, so it must not also be recorded here as an
+        // `administer` action.
         let is_auth =
             matches!(endpoint, Endpoint::Etcd(rpc) if rpc.path().starts_with("/v3/auth/"));
         let is_about_users = is_auth || endpoint.label() == "/users";
@@ -111,7 +112,8 @@ pub(super) async fn record_denial(
     } else {
         problem.to_string()
     };
-    // Read the body only if the caller is authenticated.
+    // To name the user or keys that the refused request was about, read its body, but only if the
+    // caller is authenticated. Otherwise take the name from the URI.
     let object = match (endpoint, &origin.caller) {
         (Endpoint::Etcd(rpc), Caller::Named(_)) => etcd::audit_object_in_body(rpc, request).await,
         (Endpoint::AddUser, Caller::Named(_)) => {

@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use super::options::CONDITION_OPTIONS;
 use super::request::read_raw_body;
 
-/// Field names that a request body may contain, because they may simply be metadata of the value.
-/// As query options, the same names count as conditions.
+/// Field names that count as write conditions in a query, but are allowed in a request body. In a
+/// body, they may simply be metadata of the value.
 const FIELDS_ALLOWED_AS_METADATA: [&str; 5] = ["revision", "rev", "index", "version", "etag"];
 
 /// The length of the shortest possible condition in a JSON object, including its comma.

@@ -67,8 +67,9 @@ pub async fn run(
     let (failed, mut failures) = mpsc::channel(1);
     let log = Arc::new(log);
     let neighbours = Arc::new(Neighbours::new(nodes.iter().map(|(me, _)| me.id).collect()));
-    // All nodes of the process share one incarnation, a random id of this run. A node uses the id
-    // to tell the nodes of its own process from those of a duplicate process.
+    // Generate the incarnation, a random id of this run of the process, which all its nodes share.
+    // The id distinguishes them from the nodes of a second process that was started under the same
+    // node names.
     let incarnation = Incarnation(rng().next_u64() | 1);
     let mut starting = Vec::new();
     let other_roles = OtherRoles::default();

@@ -82,7 +82,8 @@ pub struct App {
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
     /// Queries the status of all nodes for `GET /cluster`.
     pub live: LiveCluster,
-    /// The handle of the task that carries the watches of a client node.
+    /// The handle of the task that receives, from a learner, the events for all watches of keys on
+    /// a client node.
     pub feed: Feed,
 }
 

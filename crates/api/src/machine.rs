@@ -24,7 +24,9 @@ const RETRY_AFTER_WHILE_STARTING: Duration = Duration::from_secs(1);
 
 /// The services of a node's API port and monitor port.
 pub(super) struct NodeServices {
+    /// Handles the requests of the node's API port.
     pub(super) api: Arc<OfCluster<PortService>>,
+    /// Handles the requests of the node's monitor port, which serves health checks and metrics.
     pub(super) monitor: Arc<OfCluster<PortService>>,
     /// The tracing span that adds the node's name to its log lines.
     pub(super) span: Span,
@@ -82,13 +84,16 @@ pub(super) enum PortAudience {
 
 /// Dispatches the requests of one shared port to the nodes of the machine.
 pub(super) struct MachinePort {
+    /// Whether this port is meant for applications, for other machines or for monitoring.
     pub(super) audience: PortAudience,
     /// The TLS settings and access rules of this port, if `callers.separate` gives each port its
     /// own.
     pub(super) access_rules: Option<PortAccessRules>,
+    /// The state that all tasks of the client node share.
     pub(super) shared: Arc<Shared>,
     /// The client node's service, which handles all paths without a role prefix.
     pub(super) client_node_service: Arc<OfCluster<PortService>>,
+    /// The proposers, acceptors and learners of this process, to which requests can be dispatched.
     pub(super) other_roles: OtherRoles,
 }
 
@@ -102,8 +107,8 @@ impl Service for MachinePort {
             return problem.into_response();
         }
         match prefixed {
-            // Boxed, so that the future of a call to the client node need not hold a second
-            // service's future.
+            // Box this future. It would otherwise enlarge the future of every request, including
+            // the requests that the client node handles itself.
             Some((role, uri)) => Box::pin(self.dispatch_to_role(role, uri, request)).await,
             None => self.client_node_service.clone().call(request).await,
         }
@@ -115,8 +120,10 @@ impl Service for MachinePort {
             .map_or_else(|| self.shared.access.tls(), |rules| rules.tls.clone())
     }
 
-    /// A gRPC client keeps calling any server that accepts its connection. So a machine that
-    /// refuses callers also refuses HTTP/2, which makes such clients move on.
+    /// Returns whether this port accepts HTTP/2 connections. A machine that refuses callers, for
+    /// example after its removal from the cluster, refuses HTTP/2 altogether. A gRPC client would
+    /// otherwise keep calling it, because such a client stays with any server that accepts its
+    /// connection.
     fn takes_http2(&self) -> bool {
         self.audience != PortAudience::Callers || self.shared.life.refusal().is_none()
     }

@@ -49,9 +49,11 @@ const PAST_REVISION_OPTIONS: &str = "revision rev modrevision startrevision from
 /// Options that make a read wait for a change.
 const WAIT_OPTIONS: &str = "wait waitindex index watch";
 
+/// The hint for a caller that puts a condition into the query of a write.
 const HINT_USE_IF_MATCH: &str = "\
     send the header If-Match: \"REVISION\", or If-None-Match: * to only create a key; POST /txn \
     also compares values";
+/// The hint for a caller that tries to give a key a lifetime with a query option.
 const HINT_USE_LEASE: &str = "\
     create a lease with POST /leases and {\"ttl\": SECONDS}, and write the key with ?lease=ID";
 const HINT_USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
@@ -77,6 +79,7 @@ const ANY_WRITE_RULES: OptionRules = OptionRules {
     rejected: &[("dryrun dry validateonly", "writes have no dry run; read the data first")],
 };
 
+/// The query options that `PUT /keys/{key}` supports and rejects.
 const PUT_KEY_RULES: OptionRules = OptionRules {
     supported: &["lease"],
     rejected: &[
@@ -96,6 +99,7 @@ const PUT_KEY_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `DELETE /keys/{key}` supports and rejects.
 const DELETE_KEY_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -112,6 +116,7 @@ const DELETE_KEY_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `DELETE /keys` supports and rejects.
 const DELETE_KEYS_RULES: OptionRules = OptionRules {
     supported: &["prefix"],
     rejected: &[
@@ -131,6 +136,7 @@ const DELETE_KEYS_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `GET /keys/{key}` supports and rejects.
 const GET_KEY_RULES: OptionRules = OptionRules {
     supported: &["revision", "raw"],
     rejected: &[
@@ -142,6 +148,7 @@ const GET_KEY_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `GET /keys` supports and rejects.
 const GET_KEYS_RULES: OptionRules = OptionRules {
     supported: &["prefix", "after", "limit", "revision"],
     rejected: &[
@@ -158,6 +165,7 @@ const GET_KEYS_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a watch of keys supports and rejects.
 const WATCH_KEYS_RULES: OptionRules = OptionRules {
     supported: &["key", "prefix", "from"],
     rejected: &[
@@ -168,6 +176,7 @@ const WATCH_KEYS_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `POST /txn` supports and rejects.
 const TXN_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -177,11 +186,13 @@ const TXN_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that the grant of a lease supports and rejects.
 const GRANT_LEASE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[(LIFETIME_OPTIONS, "send the body {\"ttl\": SECONDS}")],
 };
 
+/// The query options that a change of an existing lease supports and rejects.
 const CHANGE_LEASE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -190,6 +201,7 @@ const CHANGE_LEASE_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a listing of the leases supports and rejects.
 const LIST_LEASES_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -198,6 +210,7 @@ const LIST_LEASES_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that the reports below `/store` support and reject.
 const STORE_OVERVIEW_RULES: OptionRules = OptionRules {
     supported: &["prefix", "after", "limit"],
     rejected: &[
@@ -207,6 +220,7 @@ const STORE_OVERVIEW_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a read of a key's history supports and rejects.
 const KEY_HISTORY_RULES: OptionRules = OptionRules {
     supported: &["key", "before", "limit"],
     rejected: &[
@@ -217,6 +231,7 @@ const KEY_HISTORY_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that calls on the whole key-value store support and reject.
 const WHOLE_STORE_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -225,6 +240,7 @@ const WHOLE_STORE_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that an append to the list of values supports and rejects.
 const APPEND_TO_LIST_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -238,6 +254,7 @@ const APPEND_TO_LIST_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a read of the list of values supports and rejects.
 const READ_LIST_RULES: OptionRules = OptionRules {
     supported: &["from", "after", "limit"],
     rejected: &[
@@ -252,6 +269,7 @@ const READ_LIST_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a change of a user supports and rejects.
 const CHANGE_USER_RULES: OptionRules = OptionRules {
     supported: &[],
     rejected: &[
@@ -260,6 +278,7 @@ const CHANGE_USER_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that a watch of the list of values supports and rejects.
 const WATCH_LIST_RULES: OptionRules = OptionRules {
     supported: &["from"],
     rejected: &[
@@ -271,6 +290,7 @@ const WATCH_LIST_RULES: OptionRules = OptionRules {
     ],
 };
 
+/// The query options that `GET /events` supports and rejects.
 const READ_EVENTS_RULES: OptionRules = OptionRules {
     supported: &["key", "prefix", "from", "cursor", "limit"],
     rejected: &[

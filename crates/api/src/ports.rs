@@ -174,10 +174,14 @@ fn is_exempt_from_connection_limit(needs: Needs, endpoint: Endpoint, query: Quer
 
 /// Handles the requests of a node's API port or monitor port.
 pub(super) struct PortService {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
+    /// The handlers of all routes that this node serves.
     services: Arc<Services>,
+    /// Maps a request's method and path to its handler and its required permissions.
     router: Router<RouteTarget>,
-    /// The path at which this port accepts values, if any. The browser page sends its values there.
+    /// The URL path at which this port accepts appends to the list of values, or `None` if it
+    /// accepts none. The cluster's web page posts its values to this path.
     write_path: Option<&'static str>,
     /// The other nodes of the process, which serve the routes that this node lacks. Set only on the
     /// API port of a client node.
@@ -304,7 +308,8 @@ impl PortService {
         {
             return (Ok(refusal), None);
         }
-        // Only administrative handlers read this extension, and inserting it allocates a map.
+        // Attach the request extension only for administrative calls. No other handler reads it,
+        // and inserting an extension allocates a map.
         if needs == ADMINISTER {
             request.extensions_mut().insert(admission.caller.clone());
         }

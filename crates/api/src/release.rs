@@ -1,6 +1,6 @@
-//! Sends callers away from a machine that was removed from the cluster, or that has formed a second
-//! cluster. The machine closes their connections and rejects new calls, so that the callers fail
-//! over to other machines.
+//! Turns callers away from a machine that was removed from the cluster, or that has mistakenly
+//! formed a separate cluster. The machine closes the callers' connections and rejects new calls, so
+//! that the callers fail over to other machines.
 
 use std::time::Duration;
 
@@ -38,8 +38,9 @@ pub(super) async fn run_callers_port(
     loop {
         let refusal = shared.life.refusal();
         let stop_server = shared.closing.child_token();
-        // A removed member of etcd exits, and load balancers rely on its port closing. So a removed
-        // machine closes the port too, if it was started with etcd's flags (`paxosd etcd`).
+        // In etcd, a removed member exits, and load balancers notice that by its closed port. To
+        // match that, a removed machine closes its port if it was started with etcd's flags
+        // (`paxosd etcd`).
         if refusal == Some(ServiceRefusal::Removed) && shared.config().is_from_flags() {
             open = None;
         } else {

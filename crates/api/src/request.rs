@@ -79,7 +79,8 @@ pub(super) fn parse_object<'de, T: Deserialize<'de>>(body: &'de Bytes) -> Result
     if first.is_none_or(|&byte| byte == b'{') {
         return parse_json(body);
     }
-    // Malformed JSON is reported first.
+    // Parse the body as any JSON value first, so that malformed JSON gets a syntax error, and not
+    // the error that the body is not an object.
     let _any: &RawValue = parse_json(body)?;
     Err(Problem::bad_request("Unexpected JSON").detail("the body must be a JSON object"))
 }

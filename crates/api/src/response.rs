@@ -14,10 +14,12 @@ use tokio::task::spawn_blocking;
 /// The header with the name of the learner that served a read.
 const SERVED_BY_HEADER: HeaderName = HeaderName::from_static("paxos-served-by");
 
-/// The maximum number of keys or leases in a response that is built on the runtime's own thread.
+/// The maximum number of keys or leases in a response that is built directly in the async task. A
+/// larger response is built on a blocking thread.
 const INLINE_RESPONSE_ITEMS_MAX: usize = 1024;
 
-/// The maximum total size of the keys in a response that is built on the runtime's own thread.
+/// The maximum total size of the keys in a response that is built directly in the async task. A
+/// larger response is built on a blocking thread.
 const INLINE_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The result of a handler.

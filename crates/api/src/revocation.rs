@@ -34,8 +34,9 @@ async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Adm
     while guards.changed().await.is_ok() {
         let guard = guards.borrow().clone();
         if !guard.still_allows(admission) {
-            // Leave this change unseen for the next call of this function. The handler may still
-            // respond with a stream, which must end too.
+            // Mark the new access rules as unseen again, so that the next call of this function
+            // also notices the revocation. That call happens if the handler still responds with a
+            // stream, which must end too.
             guards.mark_changed();
             return;
         }

@@ -17,11 +17,15 @@ const PROBE_PATHS: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];
 
 /// The TLS settings and the access rules of one listener.
 pub(super) struct PortAccessRules {
+    /// The certificates that this listener uses, if any.
     pub(super) tls: Tls,
     /// The kind of this port. It is attached to each request, for the later access check.
     port: SeparatePort,
+    /// Whether `admit` rejects a request that arrives without TLS.
     needs_tls: bool,
+    /// Whether a caller must present a TLS client certificate.
     needs_certificate: bool,
+    /// Whether the listener serves all calls, or only some.
     served_calls: ServedCalls,
 }
 

@@ -26,21 +26,33 @@ use super::{App, admin, conditions, etcd, manual, openapi, page};
 
 /// The services of a node. A service that belongs to another role is `None`.
 pub(super) struct Services {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
+    /// Accepts the persistent connections that other nodes open to this node.
     inbound_links: Arc<InboundLinks<Arc<Inboxes>>>,
     /// Queries the status of all nodes for `GET /cluster`.
     cluster_surveys: LiveCluster,
+    /// Serves health checks, metrics and status reports, on every node.
     admin: AdminService,
+    /// Serves `/members`, on a proposer.
     members: Option<MembersService>,
     /// Serves the hand-written `/prepare` and `/accept` calls, on an acceptor.
     ballots: Option<BallotService>,
+    /// Serves the list of values, on a client node or a proposer.
     list: Option<ListService>,
+    /// Serves keys, transactions, leases and watches over HTTP, on a client node.
     kv: Option<KvService>,
+    /// Serves etcd's API, on a client node.
     etcd: Option<Arc<EtcdService>>,
+    /// Serves `/users`, on a client node.
     users: Option<UsersService>,
+    /// Gives handlers direct access to this node's learner, if the node is one.
     learner: Option<LocalLearner>,
+    /// Serves reads of the list of values, on a learner.
     values: Option<ValuesService>,
+    /// Serves reads of the key-value store, on a learner.
     store: Option<StoreService>,
+    /// Serves `/backup` and the paths below it, on a learner.
     archive: Option<ArchiveService>,
 }
 

@@ -29,10 +29,12 @@ use super::response::HttpResult;
 /// request of the user writes all its prefixes into the log.
 const PREFIXES_PER_USER_MAX: usize = 1000;
 
-/// Serves the users on a client node.
+/// Lists and changes the cluster's users, on a client node.
 #[derive(Debug, Clone)]
 pub(super) struct UsersService {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
+    /// Sends edits of the users through the replicated log.
     kv: KvClient,
 }
 
@@ -175,7 +177,8 @@ impl UsersService {
     /// two tokens. The cluster's data format version cannot show this, because it rises without
     /// waiting for client nodes.
     async fn may_have_client_without_rotation(&self) -> bool {
-        // `None` if the node does not respond.
+        // Tests whether the node at `to` is too old for token rotation. The result is `None` if the
+        // node does not respond.
         let is_older = async |to: Address| {
             let reply =
                 self.shared.http.get(&to, "/peer/users", 2 * USERS_REFRESH_TIMEOUT).await.ok()?;
@@ -190,9 +193,9 @@ impl UsersService {
             .map(|peer| is_older(peer.address.clone()))
             .collect();
         let are_older = join_all(queries).await;
-        // A client node that does not respond may be older. That is impossible if the cluster
-        // consists of machines. Each client node then runs the same binary as its machine's
-        // learner, and the data format version shows that the learners are new enough.
+        // Assume that a client node which does not respond is too old, unless the configuration
+        // lists machines. On a machine, the client node runs the same binary as the learner. The
+        // cluster's data format version already shows that the learners are new enough.
         are_older.contains(&Some(true))
             || are_older.contains(&None) && self.shared.config().machines.is_empty()
     }
@@ -304,7 +307,8 @@ impl UsersService {
 /// unless this node runs with `api.users`.
 pub(super) async fn report_users_support(shared: &Shared) -> HttpResult {
     check_users_supported(&shared.access)?;
-    // Refresh the user table now, so that token-file callers are ready when auth is enabled.
+    // Authentication is about to be enabled. Fetch the replicated user table now, so that this node
+    // is then ready to authorize the callers from the token file.
     confirm_users(shared, None, USERS_REFRESH_TIMEOUT).await.ok();
     Ok(json_response(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
 }

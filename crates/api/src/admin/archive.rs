@@ -38,10 +38,13 @@ const CONCURRENT_INCREMENTS_MAX: usize = 4;
 /// Serves `/backup` and the paths below it, on a learner.
 #[derive(Debug)]
 pub(crate) struct ArchiveService {
+    /// Reads the node's current configuration.
     settings: Settings,
+    /// Runs the background tasks that write streamed HTTP responses.
     streams: Streams,
     clock: Clock,
     metrics: Metrics,
+    /// The learner in this process, whose data is backed up.
     local_learner: LocalLearner,
     /// Limits how many incremental backups are sent at once. Each transfer holds one permit.
     increment_permits: Arc<Semaphore>,
@@ -182,6 +185,7 @@ async fn read_stored_log<T: Send + 'static>(
 struct LearnerLogFiles {
     /// Where the log begins on disk.
     start: Start,
+    /// Reads the learner's log files from disk.
     reader: Reader,
 }
 

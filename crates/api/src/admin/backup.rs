@@ -161,8 +161,8 @@ pub(super) async fn backup_parts_at(
     }
     let Start { deleted, marks, snapshots, volumes } = stored_log_start(learner, last).await?;
     let mark = marks.before(deleted.slot.next());
-    // This node sends the snapshot file without verifying it, so only the caller would notice
-    // damage. Ask the learner to check the file too.
+    // Ask the learner to check the snapshot file for damage. The backup sends that file without
+    // verifying it, so otherwise only the backup's receiver would notice damage.
     learner.reader.suspect(FileId::Snapshot(deleted));
     let snapshot = (deleted.slot > Slot::ZERO).then(|| snapshots.open(deleted)).transpose();
     let snapshot = snapshot.map_err(|_| backup_unavailable("it is deleting old values"))?;
@@ -291,6 +291,7 @@ async fn send_part(sender: &mut BodySender, part: Vec<u8>) -> Option<()> {
 /// Slows down a backup while clients write. Call `begin` before producing a part, and
 /// `pause_if_clients_write` after.
 struct Throttle {
+    /// When `begin` was called, which is when work on the current part of the backup started.
     started_at: Instant,
     /// The index of the newest delivered value at the time of `begin`.
     delivered_at_start: Index,

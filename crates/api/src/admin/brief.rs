@@ -54,10 +54,13 @@ const EVENT_BATCH_DELAY: Duration = Duration::from_millis(20);
 /// An entry of the list of values, with its text shortened for display.
 #[derive(Serialize)]
 struct TruncatedValue {
+    /// The position of the value in the list of values.
     index: u64,
+    /// The beginning of the value's text.
     text: String,
     /// The length of the full value.
     bytes: usize,
+    /// The metadata of the value, which says how it was written.
     #[serde(flatten)]
     origin: Origin,
 }

@@ -23,7 +23,8 @@ use crate::response::HttpResult;
 /// `GET /cluster` counts the restarts and leader changes of this recent period.
 const RECENT_CHANGES_WINDOW: Duration = Duration::from_secs(600);
 
-/// How often the incarnations in the gossip view are checked, to detect restarts.
+/// How often to check gossip for restarted nodes. A restarted node has a new incarnation, which is
+/// the random id of its process.
 const RESTART_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of restart times that are stored for each node, and of leader change times.
@@ -37,6 +38,7 @@ pub type LiveCluster = Arc<Live<Nodes>>;
 /// found by gossip.
 #[derive(Debug)]
 pub struct Nodes {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
     gossip: GossipHandle,
     recent_changes: Arc<Mutex<RecentChanges>>,
@@ -45,8 +47,10 @@ pub struct Nodes {
 /// The times of recent restarts and leader changes.
 #[derive(Debug, Default)]
 struct RecentChanges {
-    /// For each node: its last seen incarnation, and the times at which the incarnation changed.
+    /// For each node: the last seen incarnation (the random id of its process), and the times at
+    /// which that id changed, which are the node's restarts.
     restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
+    /// The times at which the leader changed, oldest first.
     leader_changes: VecDeque<Instant>,
 }
 

@@ -140,8 +140,9 @@ impl MembersService {
         let matches_certificate = |entry: &Entry| {
             certificate.as_ref().is_some_and(|shown| shown.is_of(&entry.machine.address.host))
         };
-        // Trust the caller's epoch only if the caller is a known node, or if that epoch lists the
-        // host in the caller's certificate.
+        // Trust the epoch (membership configuration) that the caller has sent in only two cases:
+        // the caller is a known node, or the epoch lists the host that the caller's certificate
+        // names.
         let proven = epoch.filter(|epoch| {
             caller == Some(Caller::Node) || epoch.table().entries.iter().any(matches_certificate)
         });

@@ -181,9 +181,9 @@ impl MembersService {
             let started = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
             let Some(refusal) = started.err().filter(|_| !is_under_way) else {
                 if next == current {
-                    // The members stay the same, so there is no new epoch to wait for. Instead,
-                    // poll until the log has recorded the edited configuration file. `plan` is
-                    // `None` from then on.
+                    // The edit of the configuration file leaves the members the same, so there is
+                    // no new epoch to wait for. Instead, poll until the replicated log has recorded
+                    // the edit, after which `plan` is `None`.
                     if Instant::now() >= deadline {
                         return Err(outcome_unknown("The log does not have the file yet"));
                     }
@@ -240,7 +240,8 @@ impl MembersService {
             if leader.is_some_and(|ballot| ballot.proposer.node() == successor) {
                 return self.members().await;
             }
-            // A higher ballot of another proposer means that the successor has lost the election.
+            // If a third proposer now leads with a higher ballot, the requested successor has lost
+            // the election, and waiting longer is useless.
             if leader > previous_ballot || Instant::now() >= deadline {
                 return Err(Problem::gateway_timeout("That proposer has not taken over")
                     .detail(format!("{name} was asked to lead, and does not"))

@@ -30,7 +30,9 @@ pub(super) use self::members::MembersService;
 /// Serves the routes by which a node of any role reports its own state.
 #[derive(Debug)]
 pub(super) struct AdminService {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
+    /// The handles of the node's role tasks, such as its proposer or its learner.
     roles: Roles,
     gossip: GossipHandle,
     /// On a client node: the highest data format version that a learner has reported, or 0 before

@@ -42,6 +42,7 @@ struct InFlightProposalBody {
     /// The proposal number of the ballot, or `None` if no proposal is in flight.
     number: Option<u64>,
     value: Option<Box<RawValue>>,
+    /// How many acceptors have accepted the proposal.
     accepted_count: usize,
     /// Whether a proposal is in flight.
     waiting_for_response: bool,
@@ -137,7 +138,8 @@ impl AdminService {
 
     async fn learner_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.learner_status().await?;
-        // A learner with a fault shows no values, but its state says why.
+        // A learner that has a fault cannot return its newest values, so show none. The rest of its
+        // state explains the fault.
         let newest = self.newest_values().await.unwrap_or_default();
         let older = newest.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();

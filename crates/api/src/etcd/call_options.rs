@@ -30,7 +30,9 @@ const CONNECTION_LOST_ERROR_TEXT: &str =
 /// error through `map_error`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallOptions {
+    /// The method of etcd's API that was called.
     rpc: Rpc,
+    /// When the caller's `grpc-timeout` expires, or `None` if it has set no timeout.
     deadline: Option<Instant>,
     /// Whether the call fails as soon as this node is cut off from the leader.
     pub(super) needs_leader: bool,
@@ -133,7 +135,7 @@ pub(crate) fn demands_leader(format: Format, headers: &HeaderMap) -> bool {
     is_set(REQUIRE_LEADER_HEADER) || format == Format::Json && is_set(REQUIRE_LEADER_JSON_HEADER)
 }
 
-/// Returns whether the call is a single write, which could do harm if its caller repeats it.
+/// Returns whether `rpc` makes a single write, as `Put` does. Such a call is not safe to repeat.
 pub(super) const fn is_write(rpc: Rpc) -> bool {
     matches!(
         rpc,

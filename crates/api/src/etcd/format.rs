@@ -196,16 +196,19 @@ const QUEUED_MESSAGES_MAX: usize = 2;
 /// Only the first `end` has an effect.
 #[derive(Clone)]
 pub(super) struct ResponseStream {
+    /// Whether the messages are encoded as JSON or as gRPC.
     format: Format,
-    /// `None` after `end`.
+    /// The state of the response, which all clones share. `None` once `end` has been called.
     sender: Arc<Mutex<Option<OpenResponse>>>,
 }
 
 /// The state of a streamed response that has not ended.
 struct OpenResponse {
+    /// The body of the HTTP response.
     sender: BodySender,
     /// Whether the bytes sent so far end with a newline. A JSON error can follow only then.
     ends_with_newline: bool,
+    /// Records the outcome of the call in the gRPC metrics when the response ends.
     call_metrics: CountedCall,
 }
 

@@ -49,7 +49,8 @@ impl EtcdCall {
         let closing = &self.service.shared.closing;
         let mut sent = None;
         loop {
-            // Read the flag before the status, so that the last status sent is `NotServing`.
+            // Read whether the node is stopping before computing the status. The last status that
+            // is sent before the loop ends is then always `NotServing`.
             let is_closing = closing.is_cancelled();
             let status = self.serving_status(is_known_service);
             if sent.replace(status) != Some(status) {

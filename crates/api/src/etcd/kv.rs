@@ -26,7 +26,8 @@ impl EtcdCall {
         let header = self.response_header(after);
         match result {
             Some(OpResult::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
-            // The result is lost, but the key was written, and the caller needs nothing else.
+            // The write was applied, but its result with the previous value never reached this
+            // node. The call still succeeds, because the caller did not ask for the previous value.
             None if !wants_previous => Ok(PutResponse { header, prev_kv: None }),
             Some(_) | None => Err(Error::timed_out()),
         }

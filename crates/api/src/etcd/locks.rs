@@ -53,18 +53,21 @@ const KEY_CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The maximum number of entries in [`ACQUIRED_LOCKS`].
 const ACQUIRED_LOCKS_CACHED_MAX: usize = 4096;
 
-/// The waiters that acquired their lock through this process. Maps the hash of a waiter's key to
-/// the revision that created the key.
+/// Caches which callers have acquired a lock through this process. Maps the hash of a caller's key
+/// in the lock's queue to the revision that created that key.
 ///
-/// This cache only saves a write: like etcd, a node does not write for a caller that already holds
+/// The cache only saves a write: like etcd, a node does not write for a caller that already holds
 /// the lock. So entries can be evicted at any time.
 static ACQUIRED_LOCKS: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::new());
 
 /// One call's place in the queue of a lock. Dropping a waiter before `mark_acquired` means that its
 /// caller has disconnected, and removes the key from the queue.
 struct LockWaiter {
+    /// The context of the waiting call, through which the key is deleted on drop.
     etcd: EtcdCall,
+    /// The key that represents this caller in the lock's queue.
     key: Bytes,
+    /// The lease to which `key` is attached.
     lease: LeaseId,
     /// Whether the lease was created only for this waiter. Leaving then revokes the lease.
     owns_lease: bool,
@@ -383,8 +386,9 @@ impl EtcdCall {
     /// waiters for as long as its lease is renewed.
     async fn retry_until_applied(self, change: Change) {
         let closing = &self.service.shared.closing;
-        // Write with this node's own permissions, because the caller may have been revoked since it
-        // joined the queue. The lease is still checked against the caller's scope.
+        // Write with this node's own permissions, because the caller may have lost its permissions
+        // since it joined the lock's queue. The change still checks that the caller's key
+        // permissions allow it to use the lease.
         let change = self.caller.scope.with_lease_check(change);
         for _ in 0..KEY_CLEANUP_ATTEMPTS_MAX {
             let changed = self.service.kv.change(change.clone(), self.timeout()).await;

@@ -65,8 +65,9 @@ use self::format::{RequestStream, ResponseStream};
 pub(super) use self::object::audit_object_in_body;
 use super::users::UsersService;
 
-/// How long the gateway keeps trying a write after the caller's deadline. The gateway counts whole
-/// milliseconds, and must not give up before the caller does.
+/// How long this node keeps retrying a write after the caller's deadline has passed. The retry
+/// timeout is counted in whole milliseconds, so without this margin the node could give up before
+/// the caller does.
 const EXTRA_WRITE_TIME_AFTER_DEADLINE: Duration = Duration::from_millis(5);
 
 /// The header in which etcd's clients send their token.
@@ -100,18 +101,24 @@ pub(super) fn normalize_token(headers: &mut HeaderMap) {
 /// Serves etcd's API on a client node.
 #[derive(Debug)]
 pub(super) struct EtcdService {
+    /// The state that all tasks of the node share.
     shared: Arc<Shared>,
+    /// Changes, reads and watches the keys of the cluster.
     kv: KvClient,
+    /// Reads and edits the users and roles, for etcd's Auth service.
     users: UsersService,
+    /// Hashes and verifies passwords, one at a time.
     passwords: Passwords,
     gossip: GossipHandle,
     /// The client URLs that the other machines advertised last.
     last_advertised_client_urls: Receiver<LastUrls>,
     /// The cluster id for response headers. Empty until a learner has reported it.
     cluster_id: OnceCell<u64>,
+    /// The etcd member id that this node reports in response headers.
     member_id: u64,
-    /// Cancelled once this node may serve stale data. Serializable reads and watches wait for it,
-    /// so that a restarted member does not return values that were replaced while it was down.
+    /// A one-time signal: the token is cancelled as soon as this node may serve stale reads.
+    /// Serializable reads and watches wait for the signal. Otherwise a restarted member could
+    /// return values that were overwritten while it was down.
     stale_reads_allowed: CancellationToken,
 }
 
@@ -172,7 +179,8 @@ struct EtcdCall {
     service: Arc<EtcdService>,
     /// The caller's permissions. Every change, lookup, range and watch is checked against them.
     caller: Admission,
-    /// The options of the call, if it is a single write.
+    /// The caller's deadline and leader requirement, if the call is a single write such as `Put`.
+    /// `None` for all other calls.
     single_write_options: Option<CallOptions>,
 }
 
@@ -299,8 +307,9 @@ impl EtcdCall {
     /// any key.
     fn check_permissions(&self, reads: bool, writes: bool) -> Result<(), Error> {
         let Admission { may_read, may_write, user_pass, .. } = self.caller;
-        // A user of the replicated user table is not rejected here. The later check of the accessed
-        // keys enforces the same permissions, and refreshes this node's copy of the table before it
+        // Only a caller without a `user_pass` is rejected here. A caller with one is a user in the
+        // replicated user table, and this node's copy of its permissions may be outdated. Such a
+        // user is checked later, against the accessed keys. That check refreshes the copy before it
         // refuses.
         if (reads && !may_read || writes && !may_write) && user_pass.is_none() {
             return Err(Error::permission_denied());
@@ -405,8 +414,8 @@ impl EtcdCall {
         result
     }
 
-    /// Returns the header for a response that cannot contain stale keys. The header reports the
-    /// newest Raft term that this node knows.
+    /// Returns the etcd response header for a result that is known to be up to date. The header
+    /// reports the newest Raft term that this node knows.
     fn response_header(&self, revision: Revision) -> Option<ResponseHeader> {
         self.header_ids().header_in(self.service.shared.terms.borrow().newest(), revision)
     }

@@ -274,8 +274,9 @@ async fn send_parts_as_messages(
     Ok(())
 }
 
-/// Splits a long result that an older learner returned in one piece into several messages. Sends
-/// all but the last message, and returns that.
+/// Splits a long result into several `RangeStream` messages. This is needed if the learner runs an
+/// older version, which returns the whole result at once. Sends all messages except the last, which
+/// it returns.
 async fn send_all_but_last_message(
     mut result: RangeResult,
     responses: &mut ResponseStream,

@@ -41,9 +41,10 @@ const PENDING_CREATES_MAX: usize = 1024;
 const PERMISSION_DENIED_CANCEL_REASON: &str =
     "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
-/// The caller's id and options of one watch.
+/// The id and the options that the caller has for one open watch.
 #[derive(Clone, Copy)]
 struct OpenWatch {
+    /// The watch id that the caller knows.
     id: i64,
     /// Whether the caller accepts a large revision in several messages (`fragment`).
     allows_fragments: bool,
@@ -60,11 +61,14 @@ enum PendingCreate {
 
 /// The state of one `Watch` call.
 struct WatchCall {
+    /// The context of the call, with the caller's permissions.
     etcd: EtcdCall,
+    /// Creates and cancels this call's watches, and receives their events from a learner.
     watches: WatchStream,
     /// Encodes the responses, and buffers them until they are sent.
     writer: WatchWriter,
-    /// Present for JSON over HTTP/1.1, where callers may rely on one message for each chunk.
+    /// Puts each JSON message into an HTTP chunk of its own, which some callers rely on. Present
+    /// only for JSON over HTTP/1.1.
     line_chunker: Option<LineChunker>,
     /// The open watches, by the internal number that `WatchStream` gave them. A watch stays here
     /// until its last response is written.
@@ -74,8 +78,10 @@ struct WatchCall {
     numbers_by_watch_id: BTreeMap<i64, Option<u64>>,
     /// The next id to try for a watch whose caller did not choose one.
     next_watch_id: i64,
+    /// The requests to create a watch whose responses are not written yet, oldest first.
     pending_creates: VecDeque<PendingCreate>,
-    /// When to check next whether this node is cut off, while a create request is still pending.
+    /// When to check next whether this node has lost contact with the leader. The check runs while
+    /// a request to create a watch is pending.
     cut_off_check_at: Instant,
     /// A request that must wait for an earlier response. No other request is read meanwhile.
     deferred_request: Option<WatchRequest>,

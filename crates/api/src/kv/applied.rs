@@ -34,8 +34,8 @@ pub(super) struct AppliedTxn {
     /// The store's revision after the transaction. It equals `revision_before` if no key has
     /// changed.
     pub(super) revision_after: Revision,
-    /// The short outcome that the cluster stores for retries. Present if the transaction had an
-    /// idempotency key, or used the list of values.
+    /// The short outcome that the cluster stores, and returns to a retry of the transaction.
+    /// Present if the transaction had an idempotency key, or used the list of values.
     pub(super) receipt: Option<Receipt>,
     /// Whether the request had an idempotency key.
     has_idempotency_key: bool,

@@ -27,6 +27,7 @@ pub(super) struct SseEventBuffer {
 /// A value of which only some bytes have been written.
 #[derive(Debug)]
 struct PartialValue {
+    /// How many bytes of the value have not been written yet.
     bytes_left: u64,
     /// The encoder for a binary value. `None` if the value is text.
     base64_encoder: Option<Base64Writer>,
@@ -55,7 +56,7 @@ impl SseEventBuffer {
         }
     }
 
-    /// Writes the next piece of a revision.
+    /// Writes the next piece of a revision whose changes are too large to arrive all at once.
     pub(super) fn write_revision_piece(&mut self, piece: Piece) {
         match piece {
             Piece::Begin { revision, .. } => {

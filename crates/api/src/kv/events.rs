@@ -106,7 +106,9 @@ async fn wait_until_watch_is_valid(
 
 /// Forwards the changes and progress reports of one watch to its caller as server-sent events.
 struct EventSender {
+    /// The body of the HTTP response to the caller.
     sender: BodySender,
+    /// Formats the events, and buffers their text until it is sent.
     text: SseEventBuffer,
     /// After this time without an event, the caller gets a progress event.
     progress_interval: Duration,

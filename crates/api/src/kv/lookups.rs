@@ -60,8 +60,9 @@ impl StoreService {
         Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
-    /// Handles `POST /answers`: rebuilds the result of a change from the history, for a gateway
-    /// that has missed it. `?before=` is the store's revision just before the change was applied.
+    /// Handles `POST /answers`. A client node calls this if its write was applied, but it has not
+    /// received the result. The learner rebuilds the result from the history of the keys.
+    /// `?before=` is the store's revision just before the write was applied.
     pub(crate) async fn rebuild_result(&self, mut request: Request<Incoming>) -> HttpResult {
         let change =
             Change::decode(read_node_call_body(&self.settings.config(), &mut request).await?)

@@ -31,22 +31,30 @@ pub(super) use self::caller::{caller, prefixes_of};
 pub(super) use self::json::key_in_path;
 pub(super) use self::overview::Overview;
 
-/// Serves the keys on a client node.
+/// Serves the HTTP routes of the key-value store on a client node.
 #[derive(Debug)]
 pub(super) struct KvService {
+    /// Reads the node's current configuration.
     pub(super) settings: Settings,
+    /// Runs the background tasks that write streamed HTTP responses.
     pub(super) streams: Streams,
     pub(super) clock: Clock,
+    /// Changes, reads and watches the keys of the cluster.
     pub(super) kv: KvClient,
+    /// Forwards reads to the cluster's learners.
     pub(super) learners: LearnerClient,
 }
 
-/// Serves the keys on a learner, to callers and to client nodes.
+/// Serves reads of the key-value store on a learner, for applications and for client nodes.
 #[derive(Debug, Clone)]
 pub(super) struct StoreService {
+    /// Reads the node's current configuration.
     pub(super) settings: Settings,
+    /// Runs the background tasks that write streamed HTTP responses.
     pub(super) streams: Streams,
+    /// The current TLS certificates of this process, if it has any.
     pub(super) tls: Tls,
+    /// Reads keys from the learner in this process.
     pub(super) learner: LocalLearner,
 }
 

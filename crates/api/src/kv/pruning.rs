@@ -22,9 +22,11 @@ const LEASES_PER_REQUEST_MAX: usize = 1000;
 /// How many leases of a request are revoked concurrently.
 const CONCURRENT_REVOCATIONS_MAX: usize = 128;
 
+/// The body of `POST /store/prune`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PruneBody {
+    /// The ids of the leases to revoke if they have no keys.
     leases: Vec<i64>,
 }
 

@@ -95,7 +95,8 @@ impl StoreService {
             let polled_at = Instant::now();
             let found = current.events_from(&watch, from, EVENT_BYTES_PER_MESSAGE);
             let newest = current.revision();
-            // Sending may take long, and a copy of the store keeps old values in memory.
+            // Drop the copy of the store before sending. Sending may take long, and the copy keeps
+            // overwritten values in memory.
             drop(current);
             let (bytes, has_more) = match &found.content {
                 LookupContent::Events(events) => {

@@ -70,8 +70,11 @@ impl KvService {
 /// values.
 #[derive(Debug)]
 struct ParsedTxn {
+    /// The conditions, and the operations on keys.
     txn: Txn,
+    /// The parts of the transaction that concern the list of values, such as its appends.
     extras: Extras,
+    /// The kind of each operation, in the order of the request.
     kinds: OperationKinds,
 }
 
@@ -79,10 +82,13 @@ struct ParsedTxn {
 /// the list of values have separate results, which must be merged back into that order.
 #[derive(Debug)]
 struct OperationKinds {
+    /// The operations of the branch that runs if all conditions hold.
     then: Vec<OperationKind>,
+    /// The operations of the branch that runs if a condition fails.
     or_else: Vec<OperationKind>,
 }
 
+/// The kind of an operation in a transaction, which determines the form of its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OperationKind {
     Put,
@@ -184,6 +190,7 @@ fn key_op_of(action: Action) -> Result<Option<Op>, Problem> {
     }))
 }
 
+/// Returns the range of keys that `which` selects: one key, or all keys with a prefix.
 fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
     match (optional_text_or_base64("key", which.key, which.key_base64)?, which.prefix) {
         (Some(key), None) => Ok(KeyRange::One(key)),

@@ -35,14 +35,18 @@ const EVENT_WAIT_MAX: Duration = Duration::from_secs(50);
 /// A parsed `GET /events` request. The caller's permission to read the selected event names has
 /// already been checked.
 struct EventsRequest {
+    /// Which event names the caller wants, how many events, and whether with their values.
     selection: Selection,
+    /// Whether the response is a stream of server-sent events, instead of one page.
     is_stream: bool,
     /// The first index to read. It takes precedence over the position of `cursor`.
     from: Option<Index>,
+    /// The position from which the caller resumes reading, from `?cursor=`.
     cursor: Option<Bookmark>,
     is_linearizable: bool,
-    /// Until when an empty page waits for an event.
+    /// If no event matches yet, a request for a page waits for one until this time.
     wait_deadline: Instant,
+    /// How long a read of the list of values may take.
     timeout: Duration,
 }
 
@@ -165,10 +169,13 @@ impl ValuesService {
         let next = params.from.or(params.cursor.map(|it| it.next)).unwrap_or(oldest);
         let mut start = Bookmark { next, history, last: 0 };
         match params.cursor.filter(|cursor| cursor.history != history) {
-            // The values at `next` are already deleted. The read that follows reports that error.
+            // The cursor predates a restore from a backup, and the values at `next` are already
+            // deleted. No verification is needed, because the read that follows fails for the
+            // deleted values.
             Some(_) if next < oldest => return Ok(start),
-            // Skip the verification if the cursor's values are deleted. A stream that has resumed
-            // with `Last-Event-ID` may be far beyond its original cursor.
+            // The cursor predates a restore from a backup, but cannot be verified, because the
+            // values before it are deleted. That is not an error: a stream that has resumed with
+            // `Last-Event-ID` may be far beyond its original cursor.
             Some(cursor) if params.from.is_some() && cursor.next <= oldest => {}
             Some(cursor) => {
                 self.verify_cursor_after_restore(cursor, Bookmark { next: end, ..start }, params)

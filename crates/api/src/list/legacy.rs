@@ -12,6 +12,7 @@ use super::ListService;
 use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
+/// The JSON body of the obsolete `POST /notify`. Its fields are only validated.
 #[derive(Deserialize)]
 struct NotifyBody<'a> {
     learner_id: Option<u64>,
@@ -21,6 +22,7 @@ struct NotifyBody<'a> {
     learned_at: Option<String>,
 }
 
+/// The JSON body of the obsolete `POST /heartbeat`. Its fields are only validated.
 #[derive(Deserialize)]
 struct HeartbeatBody {
     #[serde(rename = "leader_id")]

@@ -47,17 +47,20 @@ use crate::response::HttpResult;
 /// The maximum number of lines of one request whose responses are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
 
-/// The memory that is charged for each line in addition to its value.
+/// The bytes that each line of a request counts against the memory budget, in addition to the
+/// length of its value.
 const LINE_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// How many lines of one request are polled concurrently. A line that must query a learner, or
 /// finds a queue full, then does not delay the next line.
 const LINES_POLLED_AT_ONCE_MAX: usize = 16;
 
-/// How long the reader waits for more of the body. An empty line keeps a stream alive.
+/// How long to wait for more of the request body before the request fails. A caller can send an
+/// empty line to keep an idle request alive.
 const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause before a line that found a queue full is submitted again.
+/// How long to pause before submitting a line again, after its write was refused because a queue
+/// was full.
 const QUEUE_FULL_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the reader discards the rest of the body after the stream has failed.
@@ -83,7 +86,9 @@ struct LineResponse {
 /// The JSON response to a line whose value was accepted.
 #[derive(Serialize)]
 struct LineSuccessBody<'a> {
+    /// The number of the line in the request body.
     line: u64,
+    /// The same fields as in the response to a single write.
     #[serde(flatten)]
     written: &'a WriteResponse,
 }
@@ -100,8 +105,10 @@ enum StopReason {
 /// for each.
 struct Reader {
     service: Arc<ListService>,
+    /// The caller's identity and permissions.
     caller: Admission,
     body: Incoming,
+    /// Splits the chunks of `body` into lines.
     splitter: Splitter,
     /// The number of the first line that has not been submitted or rejected yet.
     next_line_number: u64,
@@ -109,26 +116,33 @@ struct Reader {
     value_bytes_max: usize,
     /// The request's `Idempotency-Key`. Each line derives its own key from it.
     idempotency_key: Option<Vec<u8>>,
+    /// Whether the response to a line waits until the outcome of its write is known.
     waits_for_outcome: bool,
+    /// The timeout that the caller has requested for the write of each line, if any.
     timeout_ms: Option<u64>,
     /// Has one permit for each line whose response is not sent yet.
     in_flight_line_permits: Arc<Semaphore>,
     /// This request's memory budget for values whose outcome is still unknown. These values also
     /// count against [`Budgets::lines`], which all requests share.
     request_memory_budget: Arc<MemoryBudget>,
+    /// Passes the pending response of each line to the `Writer`, in line order.
     replies: mpsc::Sender<LineReplyFuture>,
-    /// Cancelled when the node stops or the body breaks off. Lines then stop retrying.
+    /// Cancelled when the node stops or the request body breaks off. Lines that were refused
+    /// because a queue was full are then no longer submitted again.
     stop_retrying: CancellationToken,
 }
 
 /// Writes the responses in the order of their lines.
 struct Writer {
+    /// Yields the response to each line of the request, in line order.
     replies: OrderedReplies,
+    /// The body of the HTTP response.
     output: BodySender,
 }
 
 /// Polls the replies of several lines concurrently, and yields their results in line order.
 struct OrderedReplies {
+    /// Receives the pending response of each line from the `Reader`, in line order.
     queue: mpsc::Receiver<LineReplyFuture>,
     /// The replies that were taken from `queue`, oldest first.
     in_progress: VecDeque<ReplyState>,
@@ -138,7 +152,7 @@ struct OrderedReplies {
     is_queue_closed: bool,
 }
 
-/// A reply that was taken from the queue.
+/// The state of the response to one line, after `OrderedReplies` has taken it from its queue.
 enum ReplyState {
     /// The line's outcome is not known yet.
     Pending(LineReplyFuture),
@@ -262,6 +276,8 @@ impl Reader {
         drop(timeout(BODY_DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
     }
 
+    /// Submits each line of the request body as a write. `first` has the bytes that were already
+    /// read.
     async fn submit_all(&mut self, first: Option<Bytes>) -> Result<(), StopReason> {
         let mut next = first;
         while let Some(mut chunk) = next {
@@ -294,13 +310,13 @@ impl Reader {
         }
     }
 
-    /// Submits the value of one line, and queues its reply. First waits until the limits on
-    /// unanswered lines and on memory allow another line. An invalid line gets an error response,
-    /// and an empty line gets no response.
+    /// Submits the value of one line as a write, and queues the pending response. First waits until
+    /// the request is below its limits on lines in flight and on memory. An invalid line gets an
+    /// error response, and an empty line gets no response.
     async fn submit_line(&mut self, line: &Line) -> Result<(), StopReason> {
         let value = parse_line_value(line, self.value_bytes_max).transpose();
         let Some(value) = value else { return Ok(()) };
-        // Take the permit for an unanswered line before reserving any memory. A caller that does
+        // Take a permit of `in_flight_line_permits` before reserving any memory. A caller that does
         // not read its responses then waits here, and holds no memory that others need.
         let permit = self
             .in_flight_line_permits
@@ -373,6 +389,7 @@ async fn acquire_shared_line_memory(bytes: usize) -> Result<Permit, Problem> {
 }
 
 impl Writer {
+    /// Sends the response lines to the caller, until the last is sent or the caller disconnects.
     async fn run(mut self) {
         let mut text = Vec::new();
         // The permits of the responses that are buffered in `text`.

@@ -30,19 +30,26 @@ pub(super) use self::write::{
 /// outcomes, and forwards reads to learners.
 #[derive(Debug, Clone)]
 pub(super) struct ListService {
+    /// Reads the node's current configuration.
     pub(super) settings: Settings,
+    /// Runs the background tasks that write streamed HTTP responses.
     pub(super) streams: Streams,
+    /// Appends values to the replicated list of values.
     pub(super) list: ListClient,
+    /// Forwards reads to the cluster's learners.
     pub(super) learners: LearnerClient,
-    /// Present only on a proposer node.
+    /// The handle of this node's proposer task. `None` on a client node.
     pub(super) proposer: Option<ProposerHandle>,
 }
 
 /// Serves reads of the list of values on a learner.
 #[derive(Debug, Clone)]
 pub(super) struct ValuesService {
+    /// Reads the node's current configuration.
     settings: Settings,
+    /// Runs the background tasks that write streamed HTTP responses.
     streams: Streams,
+    /// Reads values from the learner in this process.
     learner: LocalLearner,
 }
 

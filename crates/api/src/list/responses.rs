@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use super::ListService;
 use crate::response::HttpResult;
 
+/// The response body of `GET /get-responses`.
 #[derive(Serialize)]
 struct ResponsesBody<'a> {
     responses: Vec<ResponseBody<'a>>,
@@ -18,11 +19,16 @@ struct ResponsesBody<'a> {
 /// A delivered value in the response of `/get-responses`.
 #[derive(Serialize)]
 pub(crate) struct ResponseBody<'a> {
+    /// The id of the learner that reported the value to this node.
     learner_id: u8,
+    /// The proposal number of the ballot at which the value was chosen.
     proposal_number: u64,
     value: Option<&'a RawValue>,
+    /// When the learner learned the value.
     learned_at: String,
+    /// When this node received the learner's report.
     received_at: String,
+    /// The position of the value in the list of values.
     index: u64,
     request_id: String,
 }

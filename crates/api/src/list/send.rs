@@ -1,5 +1,5 @@
-//! Serves `POST /send` and `POST /propose`, which hand a write to the gateway, and respond with its
-//! outcome.
+//! Serves `POST /send` and `POST /propose`, which append to the list of values. Both hand the write
+//! to this node's gateway task, which sends it to the leader, and respond with its outcome.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(crate) struct AcceptedBody {
     status: &'static str,
 }
 
-/// The response to a delivered write.
+/// The response to a write that was chosen and appended to the list of values.
 #[derive(Serialize)]
 pub(crate) struct WrittenBody {
     status: &'static str,
@@ -50,17 +50,22 @@ pub(crate) struct WrittenBody {
     request_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     slot: Option<u64>,
+    /// The position in the list of values of the written value, or of the first of several.
     index: u64,
+    /// The index of the first value. Present only if the caller sent an array in `values`.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_index: Option<u64>,
+    /// The index of the last value. Present only if the caller sent an array in `values`.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_index: Option<u64>,
 }
 
+/// The JSON body of `POST /propose`.
 #[derive(Deserialize)]
 struct ProposeBody<'a> {
     #[serde(borrow, default)]
     request_id: Option<Cow<'a, str>>,
+    /// Whether the caller waits for the outcome of the write.
     #[serde(default)]
     wait: Option<bool>,
 }

@@ -167,12 +167,13 @@ impl ValuesService {
                 let found = text.found();
                 let Ok(piece) = self.learner.piece(&caller, text).await else { return };
                 unsent_position = None;
-                // A piece without a matching event contains only the stream's position. Limit the
-                // rate of such pieces.
+                // If this piece of the response has no matching event, it only tells the caller how
+                // far the stream has scanned. Limit the rate of such position reports.
                 if found.is_some() && found == text.found() {
                     if Instant::now() < next_position_at && text.is_whole() {
-                        // Hold back a copy of the bytes. The original must be dropped, because the
-                        // learner produces the next piece only after that.
+                        // Do not send this position report yet, but keep a copy of it. The original
+                        // bytes must be dropped, because the learner produces the next piece of the
+                        // response only after that.
                         unsent_position = Some(Bytes::copy_from_slice(&piece));
                         sleep(PAUSE_AFTER_NO_MATCH).await;
                         continue;
@@ -227,9 +228,9 @@ impl ValuesService {
     }
 }
 
-/// Returns a response whose whole body is `piece`. The learner's memory budget already counts these
-/// bytes until the caller has read them, so the node's budget for responses must not count them
-/// again.
+/// Returns a response whose whole body is `piece`. The body is marked as already counted: the
+/// learner's memory budget covers these bytes until the caller has read them. The HTTP server's own
+/// budget for responses therefore does not count them a second time.
 fn single_piece_response(piece: Bytes) -> Response<Body> {
     response_with_json_type(Body::counted(piece))
 }

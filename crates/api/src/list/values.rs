@@ -37,8 +37,8 @@ impl ValuesService {
             parse_read_query(&self.settings.config(), Query::of(request.uri()))?;
         let plan =
             self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
-        // Check for lost values now. Once the response has started, the caller cannot fail over to
-        // another learner.
+        // Check now whether the read includes values that this learner has lost from its disk. Once
+        // the response has started, the caller cannot fail over to another learner.
         let is_wanted =
             |[first, last]: &[u64; 2]| plan.from.get() <= *last && *first < plan.until.get();
         let lost = self.learner.disk_report().missing.iter().copied().find(is_wanted);
@@ -139,8 +139,11 @@ pub(crate) fn raw_json(value: &ValueAt) -> Option<&RawValue> {
 /// A value in a response, with its index and origin.
 #[derive(Serialize)]
 pub(crate) struct ValueBody<'a> {
+    /// The position of the value in the list of values.
     index: u64,
+    /// The value, or `None` if it is not valid JSON.
     value: Option<&'a RawValue>,
+    /// The metadata of the value, which says how it was written.
     #[serde(flatten)]
     origin: Origin,
 }
@@ -155,10 +158,12 @@ impl<'a> ValueBody<'a> {
 /// That node requests them after a restart.
 #[derive(Serialize)]
 struct DeliveriesBody<'a> {
+    /// The id of the learner that sends this response.
     learner_id: u8,
     deliveries: Vec<DeliveryBody<'a>>,
 }
 
+/// One entry of `DeliveriesBody`: a value, and the time at which it was learned.
 #[derive(Serialize)]
 struct DeliveryBody<'a> {
     #[serde(flatten)]

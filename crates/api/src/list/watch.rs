@@ -65,6 +65,7 @@ impl ListService {
 
 /// Copies a learner's server-sent events to a caller.
 struct EventForwarder {
+    /// The body of the HTTP response to the caller.
     sender: BodySender,
     /// The last two bytes that were sent. An event ends with an empty line.
     last_two_bytes_sent: [u8; 2],

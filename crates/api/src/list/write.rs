@@ -36,6 +36,7 @@ pub struct Write {
     pub(crate) has_values_array: bool,
 }
 
+/// The JSON body of an append to the list of values: either one `value`, or an array of `values`.
 #[derive(Deserialize)]
 struct WriteBody<'a> {
     #[serde(borrow, default)]

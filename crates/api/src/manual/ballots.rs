@@ -29,14 +29,18 @@ use crate::response::HttpResult;
 /// Unix times in milliseconds. Without a limit, one call could use up all ballots.
 const ROUND_AHEAD_OF_CLOCK_MS_MAX: u64 = 24 * 3600 * 1000;
 
+/// The JSON body of `POST /prepare`.
 #[derive(Deserialize)]
 struct PrepareBody {
     proposer_id: Option<u64>,
     proposal_number: Option<u64>,
+    /// The first slot for which the acceptor reports its accepted values.
     from_slot: Option<u64>,
+    /// The maximum number of accepted values in the response.
     limit: Option<usize>,
 }
 
+/// The JSON body of `POST /accept`.
 #[derive(Deserialize)]
 struct AcceptBody<'a> {
     proposer_id: Option<u64>,
@@ -47,12 +51,14 @@ struct AcceptBody<'a> {
     slot: Option<u64>,
 }
 
+/// The response to `POST /prepare` if the acceptor has promised the ballot.
 #[derive(Serialize)]
 struct PromiseBody {
     status: &'static str,
     /// The proposal number of the vote with the highest slot in the acceptor's reply, or 0.
     accepted_proposal_number: u64,
     accepted_value: Option<Box<RawValue>>,
+    /// One page of the values that the acceptor has accepted.
     accepted: Vec<AcceptedBody>,
     /// The first slot of the next page of `accepted`. `None` on the last page.
     next_slot: Option<u64>,
@@ -60,6 +66,7 @@ struct PromiseBody {
     trimmed_slot: u64,
 }
 
+/// A value that the acceptor has accepted in one slot, as `PromiseBody` lists it.
 #[derive(Serialize)]
 struct AcceptedBody {
     slot: u64,
@@ -80,6 +87,7 @@ impl AcceptedBody {
 /// Serves `/prepare` and `/accept` on an acceptor.
 #[derive(Debug)]
 pub(crate) struct BallotService {
+    /// Reads the node's current configuration.
     settings: Settings,
     clock: Clock,
     acceptor: AcceptorHandle,

@@ -18,6 +18,7 @@ use super::check_protocol_calls_enabled;
 use crate::request::{missing_field_error, parse_object, read_json_body};
 use crate::response::HttpResult;
 
+/// The JSON body of `POST /learn`, which says that an acceptor has accepted a value.
 #[derive(Deserialize)]
 struct LearnBody<'a> {
     acceptor_id: Option<u64>,

@@ -50,9 +50,9 @@ pub(super) enum Endpoint {
     GetValues,
     Value,
     Watch,
-    /// The outcome of a write according to a learner's log.
+    /// Reports the outcome of an earlier write, according to a learner's log.
     Outcome,
-    /// The newest values that were written through one node.
+    /// Returns the newest entries of the list of values that were written through a given node.
     Deliveries,
     Backup,
     /// The full backup on which an archive's incremental backups build.
@@ -61,11 +61,11 @@ pub(super) enum Endpoint {
     Increment,
     /// Discards the progress that archivers (`paxosd archive`) have reported.
     Retire,
-    /// The state of the node's files.
+    /// Reports whether the node's data files on disk are intact.
     Files,
     Scrub,
     Send,
-    /// The outcome of a write, on the client node or proposer that takes writes.
+    /// Reports the outcome of an earlier write, on a client node or a proposer.
     Request,
     Notify,
     Read,
@@ -73,9 +73,9 @@ pub(super) enum Endpoint {
     ForwardWatch,
     Events,
     GetResponses,
-    /// A page of keys, on a learner.
+    /// Reads a page of keys, on a learner.
     Keys,
-    /// One key, on a learner.
+    /// Reads one key, on a learner.
     Key,
     LookUpKeys,
     ScanRange,
@@ -84,11 +84,11 @@ pub(super) enum Endpoint {
     /// Streams the keys as an etcd snapshot file.
     SaveKeys,
     StoreSummary,
-    /// One watch of keys, for an older client node.
+    /// Streams one watch of keys from a learner to a client node that runs an older version.
     WatchKeys,
     /// Upgrades the connection to a channel for all watches of a client node.
     OpenChannel,
-    /// One key or a page of keys, on a client node.
+    /// Reads one key or a page of keys, on a client node.
     ReadKeys,
     PutKey,
     DeleteKey,
@@ -103,7 +103,7 @@ pub(super) enum Endpoint {
     ReadOverview(Overview),
     /// The caller's own name and permissions.
     Caller,
-    /// A caller's watch of keys.
+    /// Streams the changes of keys to an application, as server-sent events.
     KeyEvents,
     Leases,
     Lease,
@@ -126,15 +126,19 @@ pub(super) type Route = (Method, &'static str, Needs, Endpoint);
 /// The result of routing a request: the permissions that its caller needs, and its handler.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RouteTarget {
+    /// The permissions that a caller of the route must have.
     pub(super) needs: Needs,
+    /// Identifies the route's handler.
     pub(super) endpoint: Endpoint,
 }
 
+/// The requirement of a route that anyone may call, without any permission.
 pub(super) const OPEN: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Permission::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
 const MAY_READ_METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
+/// The requirement for the routes that a continuous backup (`paxosd archive`) uses.
 const MAY_ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
 /// The requirement for backups. The permission `read` is enough only until the cluster has users,
 /// because a backup then contains their password hashes. The learner checks that.
@@ -147,6 +151,7 @@ const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
 /// The requirement for transactions and locks, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
+/// The requirement for routes on keys that either the read or the write permission allows.
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
 /// The permission needed to query the outcome of a write. A caller that may only write must be able
 /// to query too.
