@@ -1,6 +1,7 @@
 //! The command line that `paxosd` parses: every subcommand with its help text and examples.
 //!
-//! These types are private, so they can grow. See the parent module for how to add to them.
+//! Other crates cannot see these types, so adding a field or a variant to them breaks no other
+//! crate. The parent module explains how to add a subcommand or a flag.
 
 use std::ffi::OsString;
 

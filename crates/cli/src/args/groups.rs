@@ -6,6 +6,7 @@ use clap::Command;
 
 use crate::output;
 
+/// The headings in `paxosd --help`, each with the subcommands that are listed below it.
 const SUBCOMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Run nodes", &["dev", "run", "etcd"]),
     ("Use the data", &["keys", "txn", "send", "read", "events", "lock", "locks", "leases"]),

@@ -1,5 +1,5 @@
-//! The exported view of a parsed command line, for other crates. The binary itself parses into the
-//! private types of `command_line`.
+//! The parsed command line in the form that other crates can use, as earlier releases exported it.
+//! The binary itself parses into the private types of the module `command_line`.
 
 use std::ffi::OsString;
 

@@ -19,8 +19,9 @@ use crate::services::restore::FoundingLearner;
 const RENAME_CLUSTER_HINT: &str = "change `cluster.name` in the configuration of all \
     machines, so that no old node can join the new cluster";
 
-/// The hint for a new cluster that has the same name as the old cluster, if it is started with
-/// etcd's flags. The name of such a cluster is derived from the names of its first members.
+/// The hint for a new cluster that has the same name as the old one, and is started with etcd's
+/// flags. Such a cluster derives its name from the names of its first members, so these must be
+/// renamed.
 const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the members new names:
     paxosd init --restore NEW-NAME=PEER-URL,...
   That prints their flags. In place of its restore, run:
@@ -29,9 +30,9 @@ const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the m
 /// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let mut founder = FoundingLearner::of(&args.founder, env)?;
-    // `--skip-to` leaves a gap in the indices. Values that survive only on acceptors must come
-    // after that gap, so `Survivors::find` inserts it. Take the option out of `founder`, which
-    // would otherwise insert the gap again.
+    // `--skip-to` leaves a gap in the indices of the list of values. Values that survive only on
+    // acceptors must come after that gap, so `Survivors::find` inserts the gap. Take the option out
+    // of `founder`, which would otherwise insert the gap again.
     let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.segment_bytes_and_now_ms;
     let found = Survivors::find(&args.places, skip_to, now_ms).map_err(to_failure)?;

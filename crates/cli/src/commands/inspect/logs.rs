@@ -62,6 +62,7 @@ struct Event {
     /// The time of the event.
     at: String,
     kind: String,
+    /// The ballot that the event concerns, if any.
     ballot: Option<u64>,
     text: String,
 }
@@ -80,6 +81,7 @@ type PageResult = Result<Vec<Event>, Failure>;
 #[derive(Clone)]
 struct EventSource {
     http: HttpClient,
+    /// The name of the node.
     name: String,
     /// The node's monitor port, which serves `/view-logs`.
     monitor: Endpoint,
@@ -88,6 +90,7 @@ struct EventSource {
 /// The position of the last event printed for a node, from which a new stream continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct EventCursor {
+    /// The sequence number of the event on its node.
     seq: u64,
     /// The time of the event, which reveals a restart of the node. `None` if the position comes
     /// from `--since`.
@@ -456,8 +459,9 @@ fn has_restarted(seq: u64, at: &str, found: Option<&Event>) -> bool {
         // A node discards only its oldest events, so only a restart can remove `seq` and all later
         // ones.
         None => true,
-        // The same number with another time proves a restart. If `seq` has been discarded, a
-        // restart does not matter: continuing after `seq` yields all remaining events anyway.
+        // An event with the same number but another time proves a restart. If event `seq` has been
+        // discarded, a restart does not matter: continuing after `seq` yields all remaining events
+        // anyway.
         Some(event) => event.seq == seq && event.at != at,
     }
 }

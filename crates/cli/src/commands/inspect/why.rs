@@ -17,7 +17,9 @@ use crate::services::survey::{
 /// What `--output json` prints.
 #[derive(Serialize)]
 struct JsonOutput<'c> {
+    /// Whether the cluster can accept writes.
     can_write: bool,
+    /// The problems that were found, each with its advice.
     findings: &'c [Finding],
 }
 

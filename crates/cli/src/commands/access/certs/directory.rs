@@ -13,16 +13,17 @@ use crate::services::certs::CA_FILE;
 use crate::services::certs::authority::has_ca_files;
 use crate::services::files::{INSTALLED_CONFIG_DIR, create_private_dir, write_private_file};
 
-/// The paths of the configuration, the administrator's token and the certificates within a
-/// directory of `paxosd init`.
+/// The path of the configuration file, within a directory that `paxosd init` created.
 const ADMIN_CONFIG_PATH: &str = "admin/cluster.yaml";
+/// The path of the administrator's token, within a directory that `paxosd init` created.
 const ADMIN_TOKEN_PATH: &str = "admin/token";
+/// The path of the certificates, within a directory that `paxosd init` created.
 const ADMIN_TLS_DIR: &str = "admin/tls";
 
 /// The files that machines must install.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChangedFiles {
-    /// Only the certificates of the CAs.
+    /// Only the certificates of the certificate authorities (CAs) that the machines trust.
     Authorities,
     /// The certificates of the CAs, and each machine's own certificate and key.
     All,

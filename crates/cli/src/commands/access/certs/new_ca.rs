@@ -64,6 +64,7 @@ enum CaReplacementStep {
 /// One invocation of `paxosd certs --new-ca`.
 pub(super) struct CaChange<'a> {
     pub(super) args: &'a CertsArgs,
+    /// The directory with the cluster's CA and certificates.
     pub(super) directory: &'a CertsDirectory,
     pub(super) config: &'a Config,
     pub(super) env: &'a Env,

@@ -22,6 +22,7 @@ use crate::services::archive::replay;
 /// newest report of any archiver.
 const ARCHIVER_PRESUMED_STOPPED_AFTER_S: u64 = 60;
 
+/// The advice to start a new chain, which is a full backup followed by incremental backups.
 const NEW_CHAIN_HINT: &str = "restart the archiver, so that it begins a new chain";
 
 /// Replays the archive at `url` up to `moment`. If `moment` is the end of the archive, also checks
@@ -73,8 +74,10 @@ pub(super) fn check_archive(
 }
 
 /// Returns whether `cluster` may have been restored from the cluster named `archived`. If so,
-/// `cluster` should be writing to the archive now. The two names need not match: a recovery renames
-/// the cluster, and with etcd's flags, so does a different set of members.
+/// `cluster` should be writing to the archive now.
+///
+/// The two names need not match, because a recovery renames the cluster. A cluster that is started
+/// with etcd's flags also gets a new name if its members differ.
 fn may_be_restored_from(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }

@@ -1,5 +1,5 @@
-//! `paxosd archive retire`: makes the learners forget the archivers, when the archive is no longer
-//! needed.
+//! `paxosd archive retire`: tells the learners that the continuous backup (archive) is no longer
+//! needed. They then discard the progress that the archiving processes have reported.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use crate::output::exit::Failure;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A learner's response to the request to discard the archivers' progress reports.
 #[derive(Deserialize)]
 struct RetireResponse {
     /// The learner's setting `backup.max_age_s`. If it is above 0, the cluster still expects an

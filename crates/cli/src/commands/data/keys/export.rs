@@ -14,17 +14,24 @@ use crate::output::exit::Failure;
 /// restore the revisions and the version.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ExportedKey {
+    /// The key, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
+    /// The key in Base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key_base64: Option<String>,
+    /// The value, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<String>,
+    /// The value in Base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) value_base64: Option<String>,
+    /// The revision of the key's last change.
     revision: Option<u64>,
     pub(super) created_revision: Option<i64>,
+    /// The key's version in etcd's sense: how often it was written since its creation.
     version: Option<u64>,
+    /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lease: Option<i64>,
     /// The TTL of the lease, in seconds. Absent if the lease no longer exists.

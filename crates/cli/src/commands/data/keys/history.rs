@@ -48,6 +48,8 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
     }
 }
 
+/// Returns the word "older " for a message if the user asked only for versions `before` a revision,
+/// and otherwise an empty string.
 const fn older_word_if_paging(before: Option<u64>) -> &'static str {
     if before.is_some() { "older " } else { "" }
 }

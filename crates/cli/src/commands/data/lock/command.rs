@@ -24,10 +24,12 @@ const GUARD_KILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// to the guard, which then kills the command.
 #[derive(Debug)]
 pub(super) struct GuardedCommand {
+    /// Finds and signals the guard process, the command, and all processes that they have started.
     descendants: Descendants,
     guard_pid: Pid,
     /// The exit status of the guard process, once it has been reaped.
     guard_status: Option<WaitStatus>,
+    /// The pipe through which messages are sent to the guard process.
     guard_pipe: pipe::Sender,
     /// The read end of `guard_pipe`. The guard process opens it by its path in `/proc`. If the
     /// guard inherited the descriptor instead, the command would inherit it too.

@@ -70,6 +70,7 @@ pub(super) enum GuardMessage {
 
 /// The state of the guard process.
 struct Guard {
+    /// Finds and signals the command's process, and all processes that the command has started.
     descendants: Descendants,
     command_pid: Pid,
     /// Whether there is a controlling terminal. If so, the command stays in our process group, so
@@ -81,7 +82,7 @@ struct Guard {
     /// A descendant that has outlived the command. While it runs, the lock stays held and `/proc`
     /// need not be scanned again.
     surviving_descendant: Option<(Pid, Process)>,
-    /// How many consecutive scans have found no descendant.
+    /// How many consecutive scans of `/proc` have found no remaining process of the command.
     empty_proc_scans: u8,
 }
 
@@ -225,16 +226,18 @@ impl Guard {
         if self.has_terminal || !has_children {
             return Some(code);
         }
-        // Forget the remembered descendant if it has exited, has moved, or may no longer be
-        // signalled. It may have changed its user, as `sudo` does.
+        // Forget the remembered descendant if it has exited, or has changed its parent or process
+        // group. Also forget it if this process may no longer signal it, as after `sudo` has
+        // changed its user.
         self.surviving_descendant.take_if(|(id, process)| {
             !process.runs_with_same_parent_and_group() || !may_signal(*id)
         });
         if self.surviving_descendant.is_none() {
             self.surviving_descendant = self.descendants.list_signalable().pop();
         }
-        // Only processes that this guard may signal keep the lock held, because it could not stop
-        // the others.
+        // Count the scans that found no remaining process. A process that this guard may not signal
+        // does not count as remaining: the guard could not stop it, so it does not keep the lock
+        // held.
         self.empty_proc_scans =
             if self.surviving_descendant.is_some() { 0 } else { self.empty_proc_scans + 1 };
         (self.empty_proc_scans >= EMPTY_PROC_SCANS_BEFORE_EXIT).then_some(code)

@@ -52,8 +52,8 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
 
 /// Returns a notice that the `count` oldest values were not printed, or `None` if `count` is 0.
 fn older_omitted_notice(count: u64) -> Option<String> {
-    // A count this high results from a restore that skipped indices. It is not the real number of
-    // values, so do not print it.
+    // A restore from a backup can skip a huge range of indices, and `count` includes that gap. A
+    // count this high is therefore not the real number of values, so do not print it.
     if count >= 1 << 40 {
         return Some("older values are not shown; use --all to print all values".to_owned());
     }

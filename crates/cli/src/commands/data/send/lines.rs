@@ -21,14 +21,18 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// The lines of one request, which are written atomically.
 struct Batch {
+    /// The number of the batch's first line in the input, counted from 1.
     first_line: u64,
+    /// The number of the batch's last line in the input.
     last_line: u64,
     values: Vec<Box<RawValue>>,
 }
 
 /// Splits an input into batches.
 pub(super) struct BatchReader {
+    /// The lines of the input file, or of standard input.
     lines: Lines,
+    /// Whether each line is parsed as JSON. Otherwise each line is sent as a JSON string.
     is_json: bool,
     /// Lines before this one are skipped.
     from_line: u64,
@@ -44,7 +48,9 @@ struct Progress {
     from_line: u64,
     /// The number of the first line that is not yet written, from which to resume after an error.
     first_unwritten_line: u64,
+    /// The index in the list of values of the first value that was written, if any.
     first_index: Option<u64>,
+    /// The index in the list of values of the last value that was written, if any.
     last_index: Option<u64>,
 }
 

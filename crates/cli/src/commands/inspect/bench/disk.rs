@@ -27,14 +27,18 @@ const SYNCS_MIN_FOR_AVERAGE: f64 = 50.0;
 /// The total duration and the number of one acceptor's journal syncs since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct SyncTotals {
+    /// The total time that the syncs took.
     seconds: f64,
+    /// The number of syncs.
     count: f64,
 }
 
 /// The journal metrics of the acceptors before a load.
 #[derive(Debug)]
 pub(super) struct SyncBaseline {
+    /// The addresses from which the acceptors' metrics are fetched.
     acceptors: Vec<Endpoint>,
+    /// The metrics of each entry of `acceptors`, or `None` if they could not be fetched.
     totals_before_load: Vec<Option<SyncTotals>>,
 }
 

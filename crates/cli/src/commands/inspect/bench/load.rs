@@ -84,11 +84,14 @@ impl RequestSchedule {
 /// The state that all simulated callers of a load test share.
 #[derive(Debug)]
 pub(super) struct Load {
+    /// The addresses of the nodes to which the callers send their requests.
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) tls: Tls,
     pub(super) request_builder: RequestBuilder,
     pub(super) timeout: Duration,
+    /// Decides when each request is due, and when the load test ends.
     pub(super) schedule: RequestSchedule,
+    /// The latencies and failures that have been recorded so far.
     pub(super) tally: RefCell<Tally>,
 }
 
@@ -152,12 +155,14 @@ enum RequestError {
 
 /// A connection to a node.
 struct Connection {
+    /// Sends requests on this connection.
     sender: Sender,
     host_header: HeaderValue,
     /// The task that drives the connection's I/O.
     io_task: AbortHandle,
 }
 
+/// The sending half of an HTTP/1.1 or HTTP/2 connection.
 enum Sender {
     Http1(http1::SendRequest<Full<Bytes>>),
     Http2(http2::SendRequest<Full<Bytes>>),

@@ -15,8 +15,10 @@ use crate::output::{Cell, Table, wrapped};
 pub(super) struct Report {
     /// The name of the workload.
     work: &'static str,
+    /// The number of concurrent callers.
     clients: u32,
-    /// The target requests per second of an open loop; absent for a closed loop.
+    /// The fixed rate at which requests were scheduled, per second. Absent if each caller sent as
+    /// fast as it could.
     #[serde(skip_serializing_if = "Option::is_none")]
     rate: Option<u64>,
     value_bytes: u32,
@@ -29,6 +31,7 @@ pub(super) struct Report {
     reads: Option<RequestKindReport>,
     /// The journal syncs of the acceptors that responded.
     acceptors: Vec<SyncStats>,
+    /// Warnings about conditions that make the figures misleading.
     warnings: Vec<String>,
 }
 
@@ -37,22 +40,27 @@ pub(super) struct Report {
 struct RequestKindReport {
     /// The number of successful requests.
     granted: u64,
+    /// The number of successful requests per second.
     granted_per_second: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     values_per_second: Option<f64>,
     /// The number of failed requests, by reason.
     failed: BTreeMap<String, u64>,
+    /// The latencies of the successful requests, in microseconds.
     latency_us: Latency,
+    /// The longest time in which no request succeeded, in milliseconds.
     longest_gap_ms: f64,
     /// When the longest time without a success began, in seconds from the start of the measurement.
     longest_gap_at_s: f64,
 }
 
+/// Percentiles and the maximum of the request latency, in microseconds.
 #[derive(Debug, Serialize)]
 struct Latency {
     p50: u64,
     p90: u64,
     p99: u64,
+    /// The 99.9th percentile.
     p999: u64,
     max: u64,
 }

@@ -44,6 +44,7 @@ pub(super) struct Results {
 pub(super) struct Tally {
     /// The end of the warm-up. Earlier responses are ignored.
     warmup_end: Instant,
+    /// The latencies and failures of each kind of request.
     results: BTreeMap<Kind, Results>,
 }
 

@@ -26,15 +26,20 @@ const DEFAULT_KEY_COUNT: u64 = 1000;
 /// Builds the requests of a load test.
 #[derive(Debug)]
 pub(super) struct RequestBuilder {
+    /// Whether the load test writes, reads, or does both.
     workload: Work,
+    /// The API through which the requests are sent: paxosd's own, or etcd's.
     pub(super) api: Api,
+    /// The percentage of requests that are reads, in a mixed load.
     reads_percent: u64,
     timeout_ms: u64,
     /// A random id that pads each value, so that values differ from those of every other run.
     run_id: String,
     value_bytes: usize,
     values_per_request: u64,
+    /// The number of distinct keys that the requests use.
     key_count: u64,
+    /// The credential that is sent with each request, if there is one.
     bearer: Bearer,
 }
 

@@ -24,10 +24,12 @@ const IDENTITY_VARIABLES: [&str; 4] = ["NODE_ID", "NODE_ROLE", "PORT", "SEED_NOD
 /// A handle to a child process, which may have exited. Clones refer to the same process.
 #[derive(Debug, Clone)]
 pub(super) struct Child {
+    /// The name of the process: that of its only node, or the host of its nodes.
     pub(super) name: String,
     pub(super) pid: u32,
     /// The length of the log file before this process started, in bytes.
     pub(super) log_start_offset: u64,
+    /// Passes signals to the task that owns the process, which sends them to it.
     signals: mpsc::Sender<Signal>,
     /// The exit status, or `None` while the process runs.
     exit_status: watch::Receiver<Option<ExitStatus>>,
@@ -38,6 +40,7 @@ pub(super) struct Child {
 pub(super) struct ChildExit {
     pub(super) name: String,
     pub(super) pid: u32,
+    /// The length of the log file before this process started, in bytes.
     pub(super) log_start_offset: u64,
     pub(super) status: ExitStatus,
 }
@@ -101,7 +104,8 @@ impl Child {
             // Waiting for a child of ours cannot fail.
             if let Ok(status) = status {
                 status_sender.send_replace(Some(status));
-                // The receiver is gone while the whole cluster stops.
+                // Ignore a failure to report the exit. The supervisor no longer listens for exits
+                // while it stops the whole cluster.
                 drop(
                     ended.send(ChildExit { name, pid, log_start_offset: log_start, status }).await,
                 );

@@ -52,6 +52,7 @@ pub(super) type PausedNodes = Arc<Mutex<BTreeSet<String>>>;
 /// Supplies the nodes of a local cluster whose status the web page shows.
 #[derive(Debug)]
 struct LocalCluster {
+    /// The current configuration, which changes when the supervisor reloads the file.
     config: watch::Receiver<Config>,
     paused_nodes: PausedNodes,
 }
@@ -99,8 +100,11 @@ const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
 
 /// The HTTP server for the web page of `paxosd dev`.
 struct PageServer {
+    /// Queries the status of all nodes, and shares the result among the page's requests.
     live_cluster_state: Arc<Live<LocalCluster>>,
+    /// Maps a request's method and path to its required permissions and its handler.
     router: Router<(Needs, Endpoint)>,
+    /// Sends the page's commands, such as to kill or pause a node, to the supervisor.
     supervisor_requests: mpsc::Sender<PendingRequest>,
     client: HttpClient,
     config: Config,

@@ -10,7 +10,8 @@ pub(super) struct Process {
     /// The name of the process: that of its only node, or the host of its nodes.
     pub(super) name: String,
     pub(super) nodes: Vec<NodeConfig>,
-    /// The machine of its nodes, if the file has machines.
+    /// The name of the machine to which the process's nodes belong, or `None` if the configuration
+    /// file lists no machines.
     machine: Option<String>,
 }
 

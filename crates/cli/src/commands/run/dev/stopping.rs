@@ -41,7 +41,8 @@ pub(super) async fn stop_in_order(running: &[Child], processes: &[Process]) {
         }
         let until = (Instant::now() + STOP_TIMEOUT_PER_ROLE).min(deadline);
         for child in stage {
-            // A slow node does not delay the next role any longer. It is waited for at the end.
+            // Stop waiting for a slow node at the timeout, and continue with the nodes of the next
+            // role. The slow node is waited for again at the end.
             drop(timeout_at(until, child.wait_for_exit()).await);
         }
     }

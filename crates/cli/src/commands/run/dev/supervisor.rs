@@ -40,18 +40,23 @@ const QUEUED_CHILD_EXITS_MAX: usize = 99;
 
 /// The inputs of the supervisor, prepared before any process starts.
 pub(super) struct SupervisorInputs {
+    /// The directory with the local cluster's data, logs and control socket.
     pub(super) folder: DevFolder,
     pub(super) config: Config,
+    /// The processes of the cluster, each with the nodes that it runs.
     pub(super) processes: Vec<Process>,
+    /// The HTTP client with which the nodes' status is queried.
     pub(super) client: HttpClient,
 }
 
 /// Runs the child processes of a local cluster, and tracks their state.
 struct Supervisor {
+    /// The directory with the local cluster's data, logs and control socket.
     folder: DevFolder,
     config: Config,
     /// Publishes changes of `config` to the web page.
     config_updates: watch::Sender<Config>,
+    /// All processes of the cluster, running or not, each with its nodes.
     processes: Vec<Process>,
     use_colour: bool,
     /// The most recently started child for each process name.
@@ -59,18 +64,22 @@ struct Supervisor {
     /// The ids of the processes that the user has asked to stop or kill. Their exit is not reported
     /// as unexpected.
     pids_expected_to_exit: BTreeSet<u32>,
+    /// The names of the nodes that the user has paused. The web page shows them.
     paused_nodes: PausedNodes,
     /// The address of the cluster's web page.
     web_page_address: Option<Address>,
+    /// Each child gets a clone of this sender, through which it reports its exit.
     child_exit_sender: mpsc::Sender<ChildExit>,
+    /// The HTTP client with which the nodes' status is queried.
     client: HttpClient,
+    /// The background tasks, which the supervisor waits for briefly before it exits.
     tasks: TaskTracker,
 }
 
 /// Why the supervisor stops.
 enum StopReason {
     Signal,
-    /// `paxosd dev stop` was run, and waits for this reply.
+    /// The user ran `paxosd dev stop`, which waits for a reply through this sender.
     Order(oneshot::Sender<Reply>),
     /// All nodes exited before the cluster served.
     Failed,

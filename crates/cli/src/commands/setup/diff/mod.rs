@@ -81,8 +81,9 @@ impl<'c> ConfigDiff<'c> {
             let keys = waiting
                 .filter_map(|change| change.trim_start_matches(&own_prefix).split(':').next());
             diff.node_actions.push((action, old_node, keys.collect::<Vec<_>>().join(", ")));
-            // Ignore the error for a node whose machine is being removed. That error is expected,
-            // because a machine rejects every configuration that does not list it.
+            // `followed` is the result of reloading the new configuration on this node. Ignore its
+            // error if the node's machine is being removed. That error is expected, because a
+            // machine rejects any configuration from which it is missing.
             if new_node.is_some() || old.machines.is_empty() {
                 let followed = followed?;
                 diff.blocks_live_reload |= followed.conflict.is_some();

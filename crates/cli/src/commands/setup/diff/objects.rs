@@ -14,6 +14,7 @@ pub(super) struct KubernetesObjects(Vec<Value>);
 pub(super) struct Pod<'o> {
     /// The name of the Deployment.
     pub name: &'o str,
+    /// The Deployment's pod template, as JSON.
     template: &'o Value,
 }
 

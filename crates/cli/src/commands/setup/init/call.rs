@@ -1,4 +1,5 @@
-//! Adds new machines to the running cluster, so that no other machine needs a new file.
+//! Adds new machines by sending requests to the running cluster, so that the configuration files of
+//! the existing machines need not change.
 
 use std::fs;
 use std::path::Path;

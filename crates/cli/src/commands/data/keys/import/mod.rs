@@ -39,9 +39,10 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::{self, count_with_noun};
 use crate::services::backup_file::is_backup_file;
 
-/// The maximum number of keys in one transaction, and the approximate maximum of their bytes. A
-/// larger key is sent alone.
+/// The maximum number of keys in one transaction.
 const BATCH_KEYS_MAX: usize = 100;
+/// The approximate maximum size of the keys and values in one transaction. A larger key is sent
+/// alone.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
 /// An import in progress. Pass each key that `match_and_mark_prefixes` accepts to
@@ -56,6 +57,7 @@ struct Import<'a> {
     lease_ttls: BTreeMap<i64, i64>,
     /// The keys of the next transaction.
     batch: Vec<KeyValue>,
+    /// The approximate size of the keys and values in `batch`.
     batch_bytes: usize,
     /// The maximum number of keys in a batch. It is lowered when the cluster rejects a transaction
     /// for having too many operations.
@@ -65,6 +67,7 @@ struct Import<'a> {
     deferred_leased_keys: BTreeMap<Bytes, KeyValue>,
     /// The `--prefix` values that no key has matched so far.
     unmatched_prefixes: Vec<&'a String>,
+    /// Counts what the import has done so far, for the final report.
     summary: Summary,
 }
 

@@ -15,10 +15,12 @@ const SHOWN_KEY_BYTES_MAX: usize = 200;
 pub(super) struct Summary {
     /// The revision at which the file was saved, or 0 for JSON lines.
     pub(super) revision: u64,
-    /// The revision to which the cluster was raised before the first key, if it was raised.
+    /// The revision to which the import raised the cluster's store before writing any key, or
+    /// `None` if it did not raise the revision.
     pub(super) raised_to: Option<u64>,
-    /// The number of keys that were created, and the bytes of their names and values.
+    /// The number of keys that were created.
     pub(super) imported: u64,
+    /// The total size of the names and values of the created keys.
     pub(super) bytes: usize,
     /// The number of keys that already existed with the same value and lease.
     pub(super) unchanged: u64,
