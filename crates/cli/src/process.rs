@@ -1,4 +1,5 @@
-//! Helpers for the current process: its async runtime, its binary, and its tie to its parent.
+//! Helpers for the current process: running async code, finding its own binary, and exiting when
+//! its parent exits.
 
 use std::io;
 use std::path::PathBuf;

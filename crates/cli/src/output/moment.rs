@@ -57,6 +57,8 @@ fn format_local(at_ms: u64, format: &str) -> String {
     moment.unwrap_or_default().with_timezone(&Local).format(format).to_string()
 }
 
+/// Parses a point in time. `now` supplies the time zone, and the reference for forms such as
+/// `5m ago`.
 fn parse_relative_to_now(
     text: &str,
     now: &DateTime<impl TimeZone>,

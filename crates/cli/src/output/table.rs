@@ -21,6 +21,7 @@ const ELLIPSIS: char = '…';
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cell {
     text: String,
+    /// The meaning of the text, which determines its colour.
     tone: Tone,
 }
 

@@ -75,9 +75,9 @@ pub(crate) async fn send_member_call(
 
 /// Returns the first of `proposers` that reaches a leader.
 ///
-/// The client library's failover is not used here. The call goes to a single proposer and is never
-/// resent, so that the sender can tell whether the change may have been applied. Only this probe
-/// moves on to the next proposer.
+/// The client library's failover is not used for a change of machines. The change goes to a single
+/// proposer and is never resent, so that the sender can tell whether it may have been applied. Only
+/// the readiness check in this function tries one proposer after another.
 async fn first_connected_proposer<'e>(
     client: &HttpClient,
     proposers: &'e [Endpoint],

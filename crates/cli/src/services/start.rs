@@ -37,9 +37,10 @@ pub(crate) fn decide_start_querying_peers(
 /// Prepares a machine of `paxosd run`: joins the cluster if necessary, and stores the table of
 /// machines.
 ///
-/// `paxosd etcd` makes two further checks, which are unnecessary here. It checks that the data
-/// belongs to this machine, but here the directory names contain the machine's number. And it asks
-/// its peers about new machines, but here the configuration file lists them.
+/// `paxosd etcd` makes two further checks, which `paxosd run` does not need:
+/// - Whether the data belongs to this machine. Here, the directory names contain the machine's
+///   number.
+/// - Whether the peers know of new machines. Here, the configuration file lists them.
 pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.member_table_file(&own.name);
     let directory = if member_table::has_data(&config.data_dir, own.number()) {
@@ -79,8 +80,9 @@ pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Res
         Start::Refuse(why) => Err(Failure::new(Exit::Refused, why.to_string())
             .hint("give it a file with today's machines")
             .append_hint(&format!("for a new, empty cluster, delete {}", file.display()))),
-        // Store the table of machines that a peer has sent, or else delete the old local copy. That
-        // copy must not be reused, because a restored cluster may be about to form.
+        // Store the table of machines that a peer has sent. If no table was received, delete the
+        // old local copy. A restored cluster may be about to form, and must not inherit the old
+        // cluster's table.
         Start::Ask | Start::Form | Start::Join => {
             member_table::store(&file, received_table.as_ref())
                 .map_err(|error| anyhow::Error::new(error).into())

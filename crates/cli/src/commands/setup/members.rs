@@ -30,8 +30,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The fields of the response to `/members` that this command uses.
 #[derive(Debug, Default, Deserialize)]
 struct MembersResponse {
+    /// The number of the current epoch, which increases with each change of the members.
     epoch: u64,
+    /// The names of the acceptors that vote.
     acceptors: Vec<String>,
+    /// The names of the learners that are members.
     learners: Vec<String>,
     /// The acceptors that do not vote and can be deleted. Only the leader reports them, and only in
     /// newer versions.
@@ -52,7 +55,7 @@ struct MembersResponse {
     /// effect.
     #[serde(default)]
     file: Option<PendingEdit>,
-    /// The table of machines, if the cluster has one.
+    /// The cluster's table of machines, if the replicated log records one.
     #[serde(default)]
     machines: Option<Vec<TableMachine>>,
 }
@@ -60,12 +63,14 @@ struct MembersResponse {
 /// The body of the request that changes the members.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct MembersChange {
+    /// All acceptors that are members after the change.
     acceptors: Vec<String>,
+    /// All learners that are members after the change.
     learners: Vec<String>,
     /// The acceptors that remain members, but start again with an empty directory.
     renewed: Vec<String>,
-    /// The number of the epoch on which the change is based. The change fails if the members have
-    /// changed since.
+    /// The epoch (the version of the membership) on which the change is based. The change fails if
+    /// the members have changed since.
     epoch: u64,
 }
 
@@ -81,7 +86,8 @@ enum Action<'a> {
     ApplyFile,
     /// Makes the proposer or the machine `to` the leader.
     MoveLeader { to: &'a str },
-    /// Removes the machines `names` from the cluster's table of machines, where they have `ids`.
+    /// Removes the machines `names` from the cluster's table of machines. `ids` are their member
+    /// ids in that table.
     RemoveMachines { names: &'a [String], ids: Vec<MemberId> },
     /// Adds, removes or replaces acceptors and learners in one request. `leaving` names the nodes
     /// or machines that `command` takes out of the cluster.
@@ -89,8 +95,8 @@ enum Action<'a> {
 }
 
 impl<'a> Action<'a> {
-    /// Returns the action for `command`. The `current` members decide how `remove` works: through
-    /// the table of machines if that table has every name, and otherwise node by node.
+    /// Returns the action for `command`. `remove` removes whole machines if all its names are in
+    /// the table of machines in `current`. Otherwise it removes single acceptors and learners.
     fn resolve(command: Option<&'a MembersCommand>, current: &MembersResponse) -> Self {
         let Some(command) = command else { return Self::Show };
         match command {
@@ -175,8 +181,9 @@ async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<RawRespons
         .await?)
 }
 
-/// Requests the members again from the leader, if `current` lacks what only the leader knows.
-/// Returns `None` if `current` is complete, or if the leader is unknown or does not respond.
+/// Requests the members again, this time from the leader, if `current` lacks `unused_acceptors`.
+/// Only the leader reports that field. Returns `None` if `current` has the field, or if the leader
+/// is unknown or does not respond.
 async fn get_members_from_leader_if_needed(
     nodes: &Nodes,
     current: &MembersResponse,
@@ -217,8 +224,9 @@ fn warn_if_replacement_is_already_member(
     }
 }
 
-/// Fails if values are lost and `names` includes a learner that is down, because that learner may
-/// have their last copy. Other learners can repair from a leaving learner only while it runs.
+/// Fails if the cluster reports lost values, and one of the learners to remove (`names`) is down.
+/// That learner may have the last copy of those values. The other learners can fetch the values
+/// from it only while it runs.
 async fn check_no_last_copy_is_removed(
     names: &[String],
     current: &MembersResponse,
@@ -293,9 +301,9 @@ fn check_leader_file_matches_own(current: &MembersResponse, nodes: &Nodes) -> Re
         .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
-/// Returns the members that result from applying `commands`. If that fails, collects the node names
-/// from all nodes and retries. `paxosd why` may have suggested a name that only other nodes
-/// remember.
+/// Returns the members that result from applying `commands`. If that fails, queries the cluster for
+/// more node names, and tries again. The user may have taken a name from `paxosd why`, which also
+/// shows names that only some nodes know.
 async fn build_members_change(
     commands: &[MembersCommand],
     current: &MembersResponse,
@@ -332,8 +340,8 @@ fn expand_machines(
         MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: expand(names) }],
         MembersCommand::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
             (None, None | Some(None)) => vec![replace(old.clone(), new.clone())],
-            // Only the acceptor needs a change: a learner with an empty directory catches up by
-            // itself.
+            // To replace a machine in place, only its acceptor needs a change of the members. A
+            // learner with an empty directory catches up by itself.
             (Some([acceptor, _]), None) => vec![replace(acceptor, None)],
             (Some(old), Some(Some(new))) => {
                 old.into_iter().zip(new).map(|(old, new)| replace(old, Some(new))).collect()
@@ -474,8 +482,9 @@ impl MembersChange {
         current: &MembersResponse,
         known: &KnownNodes<'_>,
     ) -> Result<Self, Failure> {
-        // `Role::Acceptor` is only a placeholder. The real role of an unlisted node follows from
-        // the lists in `current`.
+        // Add the nodes that the proposer's configuration does not list. `Role::Acceptor` is only a
+        // placeholder: their real roles are looked up in `current.acceptors` and
+        // `current.learners`.
         let unlisted = current.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
         let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
         let acceptors = current.acceptors.clone();
@@ -484,8 +493,8 @@ impl MembersChange {
         for command in commands {
             next.apply(command, current, known)?;
         }
-        // Send ids for unlisted nodes. Another proposer may receive the request, and have different
-        // names for them.
+        // Send ids instead of names for the nodes that the proposer's configuration does not list.
+        // Another proposer may receive the request, and may know those nodes by different names.
         for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
             if let Some(id) = id_in(name).or_else(|| current.unlisted.get(name).copied()) {
                 *name = id.to_string();
@@ -494,6 +503,7 @@ impl MembersChange {
         Ok(next)
     }
 
+    /// Edits the member lists of this change as `command` requests.
     fn apply(
         &mut self,
         command: &MembersCommand,
@@ -540,6 +550,7 @@ impl MembersChange {
     }
 }
 
+/// Returns whether the member `name` is an acceptor or a learner. Fails if it is not a member.
 fn role_of_member(
     name: &str,
     current: &MembersResponse,

@@ -21,9 +21,12 @@ const URL_PATH_BYTES_MAX: usize = 65_000;
 
 /// The transport to one node.
 pub(super) struct NodeTransport {
-    /// A client that accepts only a node of the endpoint's cluster, if that cluster is known.
+    /// The HTTP client. If `endpoint` names a cluster, this client rejects a node of any other
+    /// cluster.
     http: HttpClient,
+    /// The node's address and path prefix.
     endpoint: Endpoint,
+    /// `endpoint` as text, for error messages.
     url: String,
 }
 
@@ -58,6 +61,8 @@ impl Transport for NodeTransport {
     }
 }
 
+/// Converts a failed HTTP request to the node `name` into an error of the client library. The error
+/// says whether the request may have been sent.
 fn to_client_error(name: Option<&str>, Fault { error, is_certificate }: &Fault) -> Error {
     let kind = match error {
         _ if *is_certificate => ErrorKind::Certificate,

@@ -42,9 +42,11 @@ fn loaded_or_last_good_config(
     file: &Path,
     env: &Env,
 ) -> Result<Config, ConfigErrors> {
+    /// Ensures that the warning about a rejected file is printed only once.
     static WARNING: Once = Once::new();
-    // The file may be valid, but lack this node's name, for example through a typo. The other nodes
-    // of this machine then accept the file, so keep only the reports that reject it.
+    // The file may be valid, but no longer list the node that `PAXOSD_NAME` names, for example
+    // after a typo. Only that node rejects the file, while the machine's other nodes accept it. So
+    // ignore the reports that accept the file.
     let is_missing = |name| loaded.as_ref().is_ok_and(|config| config.named(name).is_none());
     if variable(env, "PAXOSD_NAME").is_some_and(is_missing) {
         reports.retain(|it| it.refusal.is_some());

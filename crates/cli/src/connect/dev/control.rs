@@ -21,7 +21,7 @@ use crate::output::exit::{Exit, Failure};
 /// How many commands may wait for the supervisor.
 pub(crate) const PENDING_REQUESTS_MAX: usize = 16;
 
-/// The longest line in bytes.
+/// The maximum length of a line on the control socket, in bytes.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// How long a caller may take to send its command.
@@ -63,10 +63,12 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
+    /// Creates the reply to a command that was carried out.
     pub(crate) fn done(text: impl Into<String>) -> Self {
         Self { done: true, text: text.into() }
     }
 
+    /// Creates the reply to a command that was not carried out. `text` says why.
     pub(crate) fn refused(text: impl Into<String>) -> Self {
         Self { done: false, text: text.into() }
     }

@@ -73,8 +73,8 @@ pub(super) async fn nodes_from_report(
         let route = RouteToNode {
             listed_endpoint: api.clone(),
             report_url: url.clone(),
-            // The client node that sent the report also forwards requests to the other nodes of its
-            // machine.
+            // A client node forwards requests to the other nodes of its machine. So a report from
+            // the client node counts for those nodes too.
             sent_the_report: reporter.is_some_and(|reporter_api| {
                 reporter_api == api
                     || reporter_api.address == api.address && reporter_api.prefix.is_empty()
@@ -123,8 +123,9 @@ impl RouteToNode {
         let lookup = || timeout(DISCOVERY_TIMEOUT, RESOLVER.resolve(&address.host, address.port));
         let is_internal = is_loopback(address) && !is_loopback(&url.address)
             || !lookup().await.is_ok_and(|found| found.is_ok());
-        // The URL of a client node may be a load balancer, which picks another client node next
-        // time. So prefer a client node's listed address if it is reachable.
+        // Reach the node through `url` if the report came from there. But if the node is served on
+        // a client node's port, prefer its listed address when that is reachable: `url` may be a
+        // load balancer, which would pick another client node next time.
         if self.sent_the_report && (is_internal || !self.uses_client_node_port) {
             let has_prefix = url.prefix.ends_with(&self.listed_endpoint.prefix);
             let prefix = if has_prefix {
@@ -153,20 +154,24 @@ fn is_loopback(address: &Address) -> bool {
 /// Discovers the nodes through a node of the first release, which has no `GET /cluster`. Gossip
 /// carries no names, so each node's name is read from its `/health`.
 async fn nodes_from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
+    /// A node's list of the nodes that it knows from gossip, by id.
     #[derive(Deserialize)]
     struct GossipNodes {
         nodes: BTreeMap<u64, Peer>,
     }
+    /// The role and the address of one node in `GossipNodes`.
     #[derive(Deserialize)]
     struct Peer {
         role: String,
         address: String,
         port: u16,
     }
+    /// The response to a gossip message, which names the cluster.
     #[derive(Deserialize)]
     struct GossipResponse {
         cluster: String,
     }
+    /// The part of the response to `/health` that names the node.
     #[derive(Deserialize)]
     struct Health {
         name: String,

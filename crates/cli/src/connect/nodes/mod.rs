@@ -92,8 +92,8 @@ impl Nodes {
         flag: Option<&Path>,
         env: &Env,
     ) -> Option<Self> {
-        // A cluster that only tests a restore (a drill) may run at the address of a former machine.
-        // Do not switch to that cluster.
+        // The address of a former machine may now belong to a cluster that only tests a restore (a
+        // drill). Do not switch from the real cluster to such a test cluster.
         let found = Self::find(urls, flag, env).await.ok();
         let found = found.filter(|nodes| !nodes.is_restore_drill() || self.is_restore_drill());
         let has_same_epoch = |new: &Cluster| match &self.source {
@@ -120,9 +120,9 @@ impl Nodes {
             Some((url, report)) if report.machines_in_log || !is_file => {
                 discover::nodes_from_report(&client, &url, report).await
             }
-            // No known node responds. The configuration file may be outdated, and must not replace
-            // the current machines during an outage. So use the file's nodes only if one of them
-            // reports that it can write.
+            // None of the previously discovered nodes responds. That may be only an outage, and the
+            // configuration file may be outdated. So switch to the file's nodes only if one of them
+            // reports that its cluster accepts writes.
             None if is_file && matches!(self.source, NodeListSource::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
@@ -130,8 +130,8 @@ impl Nodes {
                     ReportResponses::collect(&client, listed, |it| it.can_write).await.reports;
                 found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
             }
-            // After a restore, the same machines belong to a new cluster. So query them again, and
-            // this time accept any cluster id.
+            // The known nodes may have refused the request because a restore has given their
+            // cluster a new identity. So query them again, and this time accept any cluster id.
             None if found.is_none() => {
                 let unchecked = |node: &Node| Endpoint { cluster: None, ..node.api.clone() };
                 discover::discover_nodes(self.with_role(Role::Client).map(unchecked).collect(), env)

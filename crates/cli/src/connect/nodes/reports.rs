@@ -87,8 +87,8 @@ impl ReportResponses {
         {
             let hint = "give --config in place of --url or PAXOSD_ENDPOINTS; with etcd's flags, \
                         the file is from-flags.yaml in the data directory";
-            // A machine that is waiting to join has no configuration file yet, so show its own
-            // hint.
+            // The advice to use `--config` does not fit a machine that is waiting to join, which
+            // has no configuration file yet. Show the hint from that machine's response instead.
             let hint = problem
                 .hint
                 .as_deref()

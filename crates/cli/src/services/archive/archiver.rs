@@ -30,9 +30,11 @@ use crate::output::progress::with_progress;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// How long a stopping archiver waits for an uploaded object to appear in the store's listing.
+/// When the archiver stops, it checks that the bucket lists all uploaded objects. If an object is
+/// not listed yet, the archiver waits this long and checks again.
 const WAIT_FOR_OBJECT_IN_LISTING: Duration = Duration::from_secs(2);
 
+/// An event that another thread or task sends to the archiver's main loop.
 enum ArchiverEvent {
     /// The upload of a base (a full copy of the state) has finished. The fields are the name of its
     /// chain, and its size in bytes or an error.
@@ -43,12 +45,17 @@ enum ArchiverEvent {
 
 /// Connects the core's `Archiver` to the cluster, the archive and the clock.
 struct ArchiverDriver<'a> {
+    /// Decides when to fetch full backups and increments.
     archiver: Archiver,
+    /// The bucket or directory in which the backups are stored.
     archive: Arc<Archive>,
+    /// Fetches full backups and increments from the cluster's learners.
     cluster: LearnersClient<'a>,
+    /// Supplies the monotonic time and the Unix time.
     clock: Clock,
     /// How long a backup chain is kept after its last upload, in milliseconds.
     retention_ms: u64,
+    /// Lets the thread that uploads a full backup report its result to the main loop.
     events: SyncSender<ArchiverEvent>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
     last_increment_warning: Option<String>,
@@ -56,6 +63,8 @@ struct ArchiverDriver<'a> {
     last_base_warning: Option<String>,
 }
 
+/// Runs `paxosd archive run`: backs up the cluster continuously, until a signal or a fatal error
+/// stops it.
 pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     if args.access.key_file.is_none() && !args.no_encryption {
         return Err(Failure::new(Exit::Usage, "an archive needs --key-file, or --no-encryption")
@@ -108,8 +117,9 @@ fn warn_if_world_readable(directory: &str) {
 /// would be noticed only during a restore.
 fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
     let chains = Chain::all(archive).map_err(|error| archive.io_failure(&error))?;
-    // If the archive has no complete backup yet, test the read permission on any object. Without
-    // that permission, each start would upload another full backup that it cannot verify.
+    // If the archive has no complete backup yet, read some other object to test the read
+    // permission. The archiver verifies a full backup by reading it back. Without that permission,
+    // each start would upload another full backup in vain.
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
@@ -126,8 +136,8 @@ fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
     }
 }
 
-/// Fails if the cluster of `head` is a restored copy of the cluster that this archive belongs to. A
-/// copy must not write into the archive of its original.
+/// Fails if the cluster that sent the backup header `head` was restored from the cluster that owns
+/// this archive. Such a copy must not write into the original cluster's archive.
 fn check_cluster_is_not_a_copy(archive: &Archive, head: &Head) -> io::Result<()> {
     if Chain::all(archive)?.iter().all(|chain| chain.cluster == head.tip.cluster) {
         return Ok(());
@@ -142,7 +152,7 @@ fn check_cluster_is_not_a_copy(archive: &Archive, head: &Head) -> io::Result<()>
 }
 
 /// Whether `error` means that the credentials lack a permission. S3 also responds with 403 for an
-/// object in cold storage, but that does not prevent a new chain.
+/// object in cold storage. That case is excluded, because the archiver can still write new backups.
 fn lacks_permission(error: &io::Error) -> bool {
     let is_cold = matches!(error.get_ref(), Some(cause) if cause.is::<InColdStorage>());
     error.kind() == ErrorKind::PermissionDenied && !is_cold
@@ -227,6 +237,8 @@ impl ArchiverDriver<'_> {
         Ok(())
     }
 
+    /// Handles the result of uploading the full backup that begins `chain`. After a failure,
+    /// deletes the incomplete chain. Fails only if the error must stop the archiver.
     fn on_base_upload_finished(
         &mut self,
         chain: &str,
@@ -277,7 +289,8 @@ impl ArchiverDriver<'_> {
         round.next_at
     }
 
-    /// Runs a final round. Succeeds only if the archive then contains all writes up to now.
+    /// Uploads a last increment before the archiver stops. Succeeds only if the archive then
+    /// contains all writes up to now.
     fn final_upload_and_check(mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         self.upload_increments();

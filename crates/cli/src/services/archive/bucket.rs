@@ -24,27 +24,30 @@ use crate::output::print_to_stderr;
 
 /// How long a command that only reads the archive retries a failed request.
 const READER_RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the archiver retries a failed request. This is short because it tries again in its next
-/// round anyway.
+/// How long the archiver retries a failed request. The time is short, because the archiver's main
+/// loop tries again soon anyway.
 const WRITER_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Prefetching is limited to this many objects, and to this many bytes in total.
+/// The maximum number of objects that are downloaded before they are needed.
 const PREFETCH_OBJECTS_MAX: usize = 32;
+/// The maximum total size of the objects that are downloaded before they are needed.
 const PREFETCH_BYTES_MAX: u64 = 64 << 20;
 
 /// The name, the size in bytes and the modification time in Unix milliseconds of each object.
 pub(crate) type Listing = Vec<(String, u64, u64)>;
 
-/// An open archive.
+/// An open archive: the S3 bucket or the directory that holds a cluster's continuous backup.
 pub(crate) struct Archive {
     /// The `s3://` URL of the archive, or the absolute path of its directory.
     pub(crate) url: String,
+    /// The S3 bucket or the directory that holds the objects.
     store: ObjectStorage,
     encryption_keys: EncryptionKeys,
     /// The objects that will be read next, in order.
     prefetch_queue: Mutex<VecDeque<Prefetch>>,
     /// The number of bytes uploaded or downloaded so far, for the progress display.
     pub(crate) bytes_transferred: Arc<AtomicU64>,
+    /// Runs the asynchronous I/O behind this type's blocking calls.
     pub(crate) runtime: Runtime,
 }
 
@@ -58,6 +61,7 @@ enum ObjectStorage {
 /// An object that will be read soon. `download` is set once its download has started.
 struct Prefetch {
     name: String,
+    /// The size of the object, in bytes.
     size: u64,
     download: Option<JoinHandle<io::Result<Bytes>>>,
 }

@@ -14,8 +14,9 @@ use paxosd_storage::Replacement;
 use super::bucket::Listing;
 use crate::output::print_to_stderr;
 
-/// The tables of the current mounts and of the configured mounts.
+/// The file that lists the file systems that are currently mounted.
 const CURRENT_MOUNTS_FILE: &str = "/proc/self/mounts";
+/// The file that lists the file systems that should be mounted.
 const FSTAB: &str = "/etc/fstab";
 
 /// The suffix of an object's file while it is being written.
@@ -105,7 +106,7 @@ impl Folder {
         Ok(all)
     }
 
-    /// Lists up to `count` objects of `chain` whose names sort after `after`.
+    /// Lists up to `count` objects of the backup chain `chain` whose names sort after `after`.
     pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
         let names = sorted_file_names(&self.path.join(chain))?
             .into_iter()

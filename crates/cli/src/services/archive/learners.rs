@@ -37,9 +37,12 @@ const NODE_LIST_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The archiver's client for the learners of a cluster.
 pub(super) struct LearnersClient<'a> {
+    /// The options of `paxosd archive run`.
     args: &'a RunArgs,
     env: &'a Env,
+    /// The runtime on which the blocking calls run their requests.
     runtime: Handle,
+    /// The nodes of the cluster, with the HTTP client for them.
     nodes: Nodes,
     /// When `nodes` was last refreshed.
     nodes_refreshed_at: Instant,
@@ -52,6 +55,8 @@ pub(super) struct LearnersClient<'a> {
 }
 
 impl<'a> LearnersClient<'a> {
+    /// Finds the nodes of the cluster that `args` name. `destination` is the URL or path of the
+    /// archive.
     pub(super) fn find(
         args: &'a RunArgs,
         env: &'a Env,
@@ -82,15 +87,15 @@ impl<'a> LearnersClient<'a> {
         .ok_or_else(|| io::Error::other("no learner sends a base"))
     }
 
-    /// Tries the next learner first from now on. The current learner may be one that breaks off
-    /// every response.
+    /// Makes later requests start with the next learner. Call this after a failed download, because
+    /// the current learner may keep breaking off its responses.
     pub(super) const fn prefer_next_learner(&mut self) {
         self.preferred_learner_index += 1;
     }
 
-    /// Records that the archiver begins a round of fetching increments. Each request tells the
-    /// cluster how far the archive lags behind. The archiver computes that lag at the start of the
-    /// round, so a request adds the time since then.
+    /// Records the time at which the archiver begins to fetch increments. Each request tells the
+    /// cluster how far the archive lags behind. The archiver computes that lag once, at this time,
+    /// so each request adds the time that has passed since.
     pub(super) fn record_round_start(&mut self) {
         self.round_started_at = Instant::now();
     }
@@ -156,8 +161,9 @@ impl<'a> LearnersClient<'a> {
     }
 }
 
-/// Picks the most useful of the learners' `errors`. Returns `None` if the data is gone for good:
-/// all learners respond with 410, apart from older versions that respond with 404.
+/// Picks the most useful of the learners' `errors`. Returns `None` if the requested data is gone
+/// for good. That is the case if one learner responded with 410, and all others with 410 or, as
+/// older versions do, with 404.
 fn most_useful_error(errors: &[Error]) -> Option<io::Error> {
     let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
     let with_status =
@@ -206,9 +212,11 @@ impl Learners for LearnersClient<'_> {
 /// The streamed body of a learner's response, as a blocking `Read`.
 pub(super) struct Response {
     learner_name: String,
+    /// The response from which the chunks of the body are read.
     body: RawResponse,
     /// The bytes of the last received chunk that `read` has not returned yet.
     unread: Bytes,
+    /// The longest pause allowed between two chunks.
     idle_timeout: Duration,
     runtime: Handle,
 }

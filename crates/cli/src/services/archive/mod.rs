@@ -52,9 +52,9 @@ pub(crate) fn extract_state_at(
     Ok(extract)
 }
 
-/// Returns the changes of members and users that the archive has after `slot`, for the cluster of
-/// `epoch`. The result is empty if `moment` is the end of the archive, or if the archive cannot be
-/// read.
+/// Returns the changes of members and users that the archive records after `slot`, which a restore
+/// to that slot does not include. `epoch` identifies the cluster. The result is empty if `moment`
+/// selects the end of the archive, or if the archive cannot be read.
 pub(crate) fn member_and_user_changes_after(
     url: &str,
     moment: &MomentArgs,

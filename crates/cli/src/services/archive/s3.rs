@@ -70,14 +70,15 @@ impl S3 {
         listings.try_concat().await.map_err(|error| to_io_error(&error))
     }
 
+    /// Lists up to `count` objects of the backup chain `chain` whose names sort after `after`.
     pub(super) async fn list_chain_objects_after(
         &self,
         chain: &str,
         after: &str,
         count: usize,
     ) -> io::Result<Listing> {
-        // Find the chain in the top-level listing first, as a restore would. A restore cannot use
-        // the objects of a chain that this listing omits.
+        // First look for the backup chain in the bucket's top-level listing, as a restore would. If
+        // that listing omits the chain, a restore cannot find its objects, so report none.
         let Some(chain) =
             self.list_chain_prefixes().await?.into_iter().find(|path| path.as_ref() == chain)
         else {
@@ -114,6 +115,7 @@ impl S3 {
         Ok(())
     }
 
+    /// Lists the top-level prefixes (folders) of the archive. There is one for each backup chain.
     async fn list_chain_prefixes(&self) -> io::Result<Vec<Path>> {
         let all = self.0.list_with_delimiter(None).await.map_err(|error| to_io_error(&error))?;
         Ok(all.common_prefixes.into_iter().filter(|path| Chain::is_name(path.as_ref())).collect())
@@ -130,8 +132,8 @@ pub(super) fn open(
 ) -> Result<S3, Failure> {
     let has_keys =
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| variable(env, name).is_some());
-    // Without both variables, the library would call the cloud's metadata address. That needs an
-    // explicit option.
+    // If either AWS key variable is missing, the S3 library would request credentials from the
+    // cloud's metadata service. Allow that only with `--cloud-credentials`.
     if has_keys != [true; 2] && !access.cloud_credentials {
         return Err(Failure::new(
             Exit::Usage,
@@ -203,6 +205,7 @@ fn http_client_options(env: &Env) -> Result<ClientOptions, String> {
     Ok(roots.into_iter().fold(options, ClientOptions::with_root_certificate))
 }
 
+/// Returns an object's name, its size in bytes, and its modification time in Unix milliseconds.
 fn listing_entry(
     ObjectMeta { location, size, last_modified, .. }: ObjectMeta,
 ) -> (String, u64, u64) {

@@ -30,7 +30,7 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of an upload grows by one second for this many bytes.
 const SLOWEST_UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 
-/// The least time between two warnings.
+/// The minimum time between two warnings about retried requests.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Creates the `Transport` for the S3 library.
@@ -41,7 +41,9 @@ pub(super) struct Connector;
 #[derive(Debug)]
 struct Transport {
     client: HttpClient,
+    /// The time from which `FIRST_RESPONSE_TIMEOUT` counts.
     created_at: Instant,
+    /// Whether the server has ever responded to a request.
     has_server_responded: AtomicBool,
     last_retry_warning_at: Mutex<Option<Instant>>,
 }
@@ -153,6 +155,7 @@ impl Transport {
         HttpError::new(HttpErrorKind::Request, io::Error::other(why))
     }
 
+    /// Warns that a request is retried, at most once in each `WARNING_INTERVAL`.
     fn warn_of_retry(&self, why: &str) {
         let mut warned_at = self.last_retry_warning_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {

@@ -127,11 +127,14 @@ pub(crate) fn issue_for_machines(
 /// The subject of a certificate: a node or a machine, with the names and addresses at which it is
 /// reached.
 pub(crate) struct CertificateSubject<'a> {
+    /// The name of the node or the machine.
     pub(crate) name: &'a str,
     /// The nodes of a machine, which share its certificate. Empty for a single node.
     machine_node_names: Vec<String>,
+    /// The DNS names or IP addresses at which the subject is reached.
     hosts: Vec<&'a str>,
-    /// The hosts that `--host` has added to earlier certificates.
+    /// The additional hosts that are carried over from earlier certificates, to which `--host`
+    /// added them.
     inherited_hosts: Vec<String>,
 }
 

@@ -17,13 +17,15 @@ use crate::output::exit::{Exit, Failure};
 /// The file that stores `Members`. It exists once a first start has completed.
 const MEMBERS_FILE: &str = "members.yaml";
 
-/// The prefix of the line in a join marker that records `--initial-cluster`.
+/// The prefix of the line that records `--initial-cluster` in a join marker. A join marker is the
+/// file which shows that this member has begun to join a cluster.
 const INITIAL_CLUSTER_LINE_PREFIX: &str = "initial-cluster: ";
 
 /// The environment variable that overrides the data directory. The container image sets it.
 const DATA_DIR_VARIABLE: &str = "PAXOSD__DATA_DIR";
 
-/// The start of the warning for a member whose data is missing. A location follows it.
+/// The first part of the warning for a member whose data is missing. The caller appends the
+/// directory in which the data may be.
 const NO_DATA_WARNING: &str =
     "this member has run before, but starts without data; version 0.2.0 kept that in";
 
@@ -41,8 +43,8 @@ impl DataDir {
     /// Returns the data directory that the flags name. Fails if an etcd has run in that directory.
     pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
         let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
-        // Paths in the configuration contain the working directory, and the configuration must be
-        // UTF-8.
+        // The generated configuration must be UTF-8, and its absolute paths include the name of the
+        // working directory.
         if std::env::current_dir().is_ok_and(|dir| dir.to_str().is_none()) {
             return Err(super::usage_error("the name of the working directory is not UTF-8"));
         }
@@ -55,6 +57,7 @@ impl DataDir {
         })
     }
 
+    /// Sets `dir_from_env` from the variable `PAXOSD__DATA_DIR`.
     pub(super) fn with_dir_from_env(self, env: &Env) -> Self {
         Self { dir_from_env: variable(env, DATA_DIR_VARIABLE).map(PathBuf::from), ..self }
     }
@@ -70,6 +73,7 @@ impl DataDir {
                 .any(|dir| member_table::has_data(dir, number))
     }
 
+    /// Returns the path of the file with this member's copy of the cluster's table of machines.
     pub(super) fn member_table_file(&self) -> PathBuf {
         self.path.join(Config::MEMBER_TABLE_OF_FLAGS)
     }
@@ -77,8 +81,9 @@ impl DataDir {
     /// Removes `PAXOSD__DATA_DIR` from `env` if `--data-dir` is given, so that the flag takes
     /// precedence.
     ///
-    /// Version 0.2.0 preferred the variable. So the variable stays in effect if only its directory
-    /// has data of the machine `own`. Fails if both directories have data.
+    /// Version 0.2.0 preferred the variable, and may have stored the data in the variable's
+    /// directory. So the variable stays in effect if the data of the machine `own` is only in that
+    /// directory. Fails if both directories have data.
     pub(super) fn resolve_data_dir_variable(
         &self,
         env: &mut Env,
@@ -161,17 +166,17 @@ impl DataDir {
         !self.path.join(MEMBERS_FILE).exists()
     }
 
-    /// Whether an earlier start has tried to join a cluster. Normally a join marker file shows
-    /// that. Version 0.3.0 wrote no such marker, but its attempt leaves a guessable node key and no
-    /// configuration file.
+    /// Whether an earlier start has tried to join a cluster. Normally such a start leaves a join
+    /// marker file. Version 0.3.0 wrote no marker. Its attempt is recognized by two signs: a node
+    /// key that is flagged as guessable, and no configuration file.
     pub(super) fn has_begun_to_join(&self) -> bool {
         let has_guessed =
             self.node_key_file().exists() && guessable_key_file(&self.node_key_file()).exists();
         self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
     }
 
-    /// Returns the `--initial-cluster` that was recorded when this member began to join. Some tools
-    /// pass that flag only while the directory is empty.
+    /// Returns the value of `--initial-cluster` that was recorded when this member began to join.
+    /// It is recorded because some tools pass that flag only while the data directory is empty.
     pub(super) fn initial_cluster_from_join_marker(&self) -> Option<String> {
         let mut texts = self.join_markers().flat_map(fs::read_to_string);
         texts.find_map(|text| {

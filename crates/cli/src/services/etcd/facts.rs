@@ -10,11 +10,13 @@ use paxosd_storage::member_table;
 use super::{DataDir, Flags, Members, usage_error};
 use crate::output::exit::{Exit, Failure};
 
+/// The hint for a member that may not start because it has no data.
 const NO_DATA_HINT: &str = "check --data-dir. If the cluster has grown, list today's members in \
     --initial-cluster, and copy node.key from one of them";
 
-/// Returns the state of the directory, and what the flags request. Call this before
-/// `Members::apply_changed_addresses` applies changed addresses.
+/// Returns the two inputs of the start decision: the state of the data directory, and what the
+/// flags request. Call this before `Members::apply_changed_addresses`, while `members` still has
+/// the previous addresses.
 pub(super) fn gather_start_inputs(
     flags: &Flags,
     members: &Members,
@@ -34,8 +36,8 @@ pub(super) fn gather_start_inputs(
         (false, false) => List::Strangers,
     };
     let (own, others) = members.own_and_other_addresses();
-    // After a restore from a snapshot, if no flag gives this member's address, use the address of
-    // the member that `--name` names.
+    // After a restore from a snapshot, the flags may not give this member's address. The fallback
+    // is then the address that the snapshot lists for `--name`.
     let named = others
         .iter()
         .find(|(name, _)| flags.text("name") == Some(name) && directory == Directory::Restored);
@@ -51,6 +53,8 @@ pub(super) fn gather_start_inputs(
     Ok((directory, Order { intent, list, has_address_of_another }))
 }
 
+/// Determines what the data directory holds, as input for the decision whether to form, join or
+/// resume a cluster.
 fn classify_directory(members: &Members, dir: &DataDir) -> Directory {
     let number = members.own_machine_number();
     if dir.restored_snapshot.is_some() && dir.is_before_first_start() {

@@ -20,6 +20,7 @@ const ACTION_FLAGS: [&str; 2] = ["version", "print-config"];
 /// The flags that were given, by name. A flag with an empty value is treated as absent.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Flags {
+    /// The value of each flag, by the flag's name without dashes in front.
     values: BTreeMap<&'static str, String>,
     /// Warnings about the translation. They are logged when the machine starts.
     pub(super) warnings: Vec<String>,

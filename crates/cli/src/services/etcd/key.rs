@@ -31,15 +31,14 @@ pub(super) fn ensure_node_key_file(
 ) -> io::Result<()> {
     let file = dir.node_key_file();
     let token = flags.text("initial-cluster-token").map(str::to_owned);
-    // A single member gets a random key. Several members must all derive the same key from their
-    // flags.
+    // A single member gets a random node key. Several members need the same key, so each derives it
+    // from `--initial-cluster-token`.
     let random = members.is_single_member().then(|| uuid::Uuid::new_v4().to_string());
     let key =
         key_from_token(random.as_deref().or(token.as_deref()).unwrap_or(DEFAULT_CLUSTER_TOKEN));
-    // Keep an existing key file, because an operator may have copied it to a member with a new
-    // disk. There is one exception. A first start without a token derives the key from the default
-    // token, and may be killed while it tries to join. Replace that leftover key if a token is
-    // given now.
+    // An existing key file is normally kept, because an operator may have copied it from another
+    // member. The exception is a key from an unfinished first start that had no token, and so used
+    // etcd's default token. That key is replaced if a token is given now.
     let is_leftover_default = token.is_some()
         && dir.is_before_first_start()
         && !dir.has_data(members.own_machine_number())
@@ -55,7 +54,8 @@ pub(super) fn ensure_node_key_file(
     }
     let weak = token.as_deref().filter(|text| is_guessable(text)).into_iter().chain(EXAMPLE_TOKENS);
     if let Some(key) = weak.map(key_from_token).find(|key| stored.contains(key)) {
-        // This write and the next one are optional. A full disk must not make the start fail.
+        // Record that the key is guessable. Errors of this write and of the next are ignored,
+        // because a full disk must not make the start fail.
         write_if_changed(&guessable_key_file(&file), &key).ok();
     }
     if stored.is_ascii() && !stored.contains('\n') && !file.is_symlink() {
@@ -66,8 +66,8 @@ pub(super) fn ensure_node_key_file(
     Ok(())
 }
 
-/// Whether the stored key, or the key that a first start would store, derives from etcd's default
-/// token.
+/// Whether the shared node key derives from etcd's default `--initial-cluster-token`. If no key is
+/// stored yet, the result applies to the key that a first start would store.
 pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
     match fs::read_to_string(dir.node_key_file()) {
         Ok(stored) => stored.contains(&key_from_token(DEFAULT_CLUSTER_TOKEN)),

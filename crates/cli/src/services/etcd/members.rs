@@ -41,8 +41,9 @@ pub(super) struct Members {
     /// is set, `peer_urls` no longer determines the cluster name or the machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<JoinedCluster>,
-    /// The local copy of the table of machines that the replicated log stores. If present, it is
-    /// used instead of `peer_urls`. It is stored in a separate file.
+    /// This member's copy of the table of machines, which is the cluster's membership as the
+    /// replicated log records it. If present, the copy is used instead of `peer_urls`. The copy is
+    /// stored in a separate file.
     #[serde(skip)]
     pub(super) member_table: Option<LocalMemberTable>,
     /// The addresses that are new in `--initial-cluster` and belong to no known machine.
@@ -54,17 +55,21 @@ pub(super) struct Members {
 /// table of machines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct JoinedCluster {
+    /// The name of the cluster.
     cluster: String,
+    /// This member's entry in the cluster's table of machines.
     own: machines::Machine,
 }
 
-/// A member of etcd's list, described as a machine of the configuration.
+/// An etcd member, with the fields that its entry under `machines:` in the generated configuration
+/// needs.
 pub(super) struct Machine {
     /// The name of the machine in the generated configuration. It differs from etcd's name for the
     /// member if etcd's names are not valid machine names.
     pub(super) name: String,
     /// The name that etcd's flags and API use.
     pub(super) etcd_member_name: String,
+    /// The machine's number, such as 2 for the nodes `acceptor2` and `learner2`.
     pub(super) number: u64,
     /// The ids of the machine's four nodes, or `None` if they are derived from `number`.
     pub(super) ids: Option<[u64; 4]>,
@@ -86,8 +91,8 @@ impl Members {
         stored.member_table = member_table::load(&dir.member_table_file());
         if !dir.has_data(stored.own_machine_number()) {
             stored.member_table = None;
-            // A member without data must join again. The stored list may not name the members to
-            // contact, so use the list in the flags.
+            // A member without data must join the cluster again, and needs peers to contact. The
+            // stored member list may not name those peers, so use the member list in the flags.
             let lists_more =
                 stored.is_single_member() && given.as_ref().is_ok_and(|it| !it.is_single_member());
             if stored.joined.is_some() || lists_more {
@@ -133,6 +138,7 @@ impl Members {
         }
     }
 
+    /// Whether both member lists have the same names, and give this member the same name.
     fn has_same_member_names(&self, other: &Self) -> bool {
         self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
     }
@@ -152,8 +158,8 @@ impl Members {
         }
     }
 
-    /// Applies the changed URLs in `given` to the local copy of the table of machines. The other
-    /// machines adopt a new URL once a majority of them has it in their flags.
+    /// Applies the changed peer URLs in `given` to the local copy of the table of machines. The
+    /// cluster adopts a new URL once the flags of a majority of the machines have that URL.
     fn update_table_urls(&mut self, given: Self, flags: &mut Flags) {
         let Some(member_table) = &mut self.member_table else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
@@ -175,8 +181,8 @@ impl Members {
         }
     }
 
-    /// Records that this member is now at `address`. The table of machines changes only if the
-    /// cluster has no other member.
+    /// Records that this member is now at `address`. This is a local change. It reaches the
+    /// cluster's table of machines only if the cluster has no other member.
     fn update_own_address(&mut self, address: PeerAddress) {
         if let Some(member_table) = &mut self.member_table {
             member_table.on_own_address(address);
@@ -211,9 +217,9 @@ impl Members {
             given.initial_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
     }
 
-    /// Records the table of machines that the cluster returned for a join request. If this member
-    /// already has a local copy, that copy is updated instead of replaced, so that it keeps its
-    /// local state.
+    /// Records the table of machines that the cluster returned for a join request. An existing
+    /// local copy of the table is updated instead of replaced, because the copy also holds this
+    /// machine's own notes, such as pending changes of addresses.
     pub(super) fn record_joined_table(&mut self, received: LocalMemberTable) {
         self.joined = Some(JoinedCluster {
             cluster: received.epoch().cluster.clone(),
@@ -258,8 +264,8 @@ impl Members {
     /// them.
     fn from_restored_snapshot(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
         let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
-        // The snapshot of a single member is often restored with etcd's default name and URL. So
-        // prefer the name and URL in the flags.
+        // A single member's snapshot is often restored without `--name` and a peer URL, and then
+        // lists etcd's defaults. So prefer the name and the URL in the flags.
         if let ([_], Some(url)) = (all, flags.urls("initial-advertise-peer-urls")?.pop()) {
             let name = flags.text("name").unwrap_or(own);
             return Self::new(name, vec![(name, url)]);
@@ -278,8 +284,8 @@ impl Members {
         else {
             return self;
         };
-        // The snapshot was imported before, so the stored member list must have been deleted.
-        // Members may have moved since the restore, so trust the flags.
+        // A snapshot that was imported before is read again only if the stored member list was
+        // deleted. Members may have changed their addresses since the restore, so trust the flags.
         if RestoredSnapshot::was_imported_into(dir) {
             given
         } else {
@@ -314,8 +320,8 @@ impl Members {
     /// Returns the current machines. The table of machines stores no URL schemes, so its URLs get
     /// https if `is_https` is set.
     pub(super) fn machines(&self, is_https: bool) -> Vec<Machine> {
-        // If the local copy of the table of machines is lost, list only this machine. Its acceptor
-        // and learner still have the other machines on disk.
+        // If this member has joined a cluster but lost its copy of the table of machines, list only
+        // this machine. The data of its acceptor and its learner still records the other machines.
         let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
         let Some(lines) = self.member_table.as_ref().map(LocalMemberTable::machines).or_else(alone)
         else {
@@ -375,6 +381,7 @@ impl Members {
         })
     }
 
+    /// Returns this member's machine name in the generated configuration.
     pub(super) fn own_machine_name(&self) -> String {
         let own = self
             .machines(false)
@@ -383,6 +390,8 @@ impl Members {
         own.map(|it| it.name).unwrap_or_default()
     }
 
+    /// Returns this member's machine number: the number that the cluster assigned, or else the
+    /// number that follows from the initial member list.
     pub(super) fn own_machine_number(&self) -> u64 {
         let listed = || {
             Some(
@@ -402,8 +411,9 @@ impl Members {
     /// Returns the name of the cluster: the name received when joining, or else a hash of the
     /// members' names.
     ///
-    /// A member whose list has other names would number the machines differently. The hash puts
-    /// such a member into another cluster, so it cannot take the place of a machine in this one.
+    /// Machines are numbered in the order of the members' names. A member that was given other
+    /// names would therefore number the machines differently. The hash gives that member another
+    /// cluster name, so that it cannot take the place of a machine in this cluster.
     pub(super) fn cluster_name(&self) -> String {
         if let Some(joined) = &self.joined {
             return joined.cluster.clone();
@@ -413,6 +423,7 @@ impl Members {
     }
 }
 
+/// Converts the members' peer URLs to addresses, and skips invalid URLs.
 fn parse_addresses(urls: &BTreeMap<String, String>) -> Vec<NamedAddress> {
     let address = |url: &String| url.parse().ok().map(Url::peer_address);
     urls.iter().filter_map(|(name, url)| Some((name.clone(), address(url)?))).collect()

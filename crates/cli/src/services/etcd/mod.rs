@@ -57,8 +57,8 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     let mut lock = None;
     let mut members = decide_start(&mut flags, &dir, |flags, members| {
         if flags.is_on("print-config") {
-            // `--print-config` must not contact other members. So assume a response that lets the
-            // member start with the list in its flags.
+            // `--print-config` must not contact other members. So simulate a response from them
+            // that lets this member start with the member list in its flags.
             return Ok(if dir.has_data(members.own_machine_number()) {
                 Peers::Silent
             } else {
@@ -124,7 +124,7 @@ fn decide_start(
 /// Sends a join request to the other members, and records their table of machines in `members`.
 ///
 /// A member without data retries until it gets a definite response. A member with data makes a
-/// single attempt, to learn about members that only its flags list. This function writes to the
+/// single attempt, to learn about new members that appear in its flags. This function writes to the
 /// data directory, so it first locks the directory and leaves the lock in `lock`.
 fn request_join(
     mut flags: Flags,
@@ -206,8 +206,9 @@ fn flags_to_config_yaml(
         let marker = Config::join_marker_name(&members.own_machine_name());
         flags.add_warning(format!("for the state `existing`, create {marker} beside this file"));
     } else if flags.joins_existing_cluster()? {
-        // With `--initial-cluster-state existing`, the operator confirms that the directory is
-        // empty on purpose, and not because a mount has failed. So the acceptor may vote again.
+        // With `--initial-cluster-state existing`, the operator confirms that the data directory is
+        // empty on purpose, and not because a mount has failed. So let an acceptor with an empty
+        // directory vote again, even on the root file system.
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine_name());

@@ -38,8 +38,9 @@ pub(super) fn translate_address_flags(
     for Machine { name, etcd_member_name: member, number, ids, url } in
         members.machines(peers_encrypt)
     {
-        // A single member connects only to itself, and may have moved since its first start. If its
-        // stored URL no longer reaches it, use its listen URL.
+        // The only member of a cluster connects only to itself, and its address may have changed
+        // since its first start. If the stored URL no longer reaches the member, use its listen
+        // URL.
         let is_advertised = flags.advertised_peer_url()?.as_ref() == Some(&url);
         let moved = peers.first().filter(|_| {
             members.is_single_member() && !reaches_listener(&url, is_advertised, &peers)
@@ -172,8 +173,8 @@ fn translate_client_port_flags(
     Ok(())
 }
 
-/// Fails if a TLS flag with this `prefix` is set. Called when no URL in the flag `urls` uses https,
-/// so that such a flag would protect nothing.
+/// Fails if a TLS flag with this `prefix` is set. `urls` names the flag with the port's listen
+/// URLs. Call this if none of those URLs uses https, because a TLS flag would then protect nothing.
 fn refuse_unused_tls_flags(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
     for name in [
         "client-cert-auth",
@@ -202,8 +203,8 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
         flags.comma_separated_values("cipher-suites").into_iter().map(str::to_owned).collect();
     let of = |key| TLS12_CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
     let offered = [of("ECDSA"), of("RSA")].concat();
-    // Also accept TLS 1.3 suites, because the flag may list no others. Their names have no
-    // `_WITH_`.
+    // A TLS 1.3 suite counts as usable too, because `--cipher-suites` may list only such suites.
+    // The names of TLS 1.3 suites have no `_WITH_`.
     let is_usable = |suite: &String| {
         offered.iter().any(|name| suite.starts_with(name))
             || suite.starts_with("TLS_") && !suite.contains("_WITH_")

@@ -27,6 +27,7 @@ const IMPORTED_FINGERPRINT_FILE: &str = "imported";
 /// is empty.
 const WAL_READ_BYTES_MAX: u64 = 1 << 20;
 
+/// The hint for a data directory in which etcd has run: how to move its keys to paxosd.
 const MIGRATE_FROM_ETCD_HINT: &str = "move the keys while etcd runs and nobody writes:
     etcdctl snapshot save etcd.db
   If etcd is gone, copy member/snap/db of the member that ran last to etcd.db.
@@ -37,7 +38,9 @@ const MIGRATE_FROM_ETCD_HINT: &str = "move the keys while etcd runs and nobody w
 
 /// The files that `etcdutl snapshot restore` has written into a data directory.
 pub(super) struct RestoredSnapshot {
+    /// The members that the restore has recorded in etcd's write-ahead log.
     pub(super) members: Vec<RestoredMember>,
+    /// The path of etcd's database file, which holds the keys.
     database: PathBuf,
     /// The size and modification time of the database. They distinguish restores, even two of the
     /// same snapshot.

@@ -46,6 +46,7 @@ fn yaml_entry_unless_null(key: &str, value: impl Serialize) -> Option<(Value, Va
     (!value.is_null()).then(|| (key.into(), value))
 }
 
+/// Adds the settings that do not concern addresses or certificates to `document`.
 pub(super) fn translate_setting_flags(
     flags: &mut Flags,
     dir: &DataDir,
@@ -93,6 +94,7 @@ pub(super) fn translate_setting_flags(
     translate_log(flags, document)
 }
 
+/// Adds the store's quota and the size limits of transactions, requests and messages to `document`.
 fn translate_sizes(
     flags: &mut Flags,
     dir: &DataDir,
@@ -108,8 +110,9 @@ fn translate_sizes(
     document.set("txn", "answer_bytes", 64 * MIB);
     let write = clamped_number(flags, "max-request-bytes", 1..=32 * MIB)?;
     document.set("etcd", "write_bytes", write);
-    // Each limit must contain the previous one: a write fits into a JSON request (base64 adds a
-    // third), the request into a frame, and the frame into a journal segment.
+    // Each size limit must leave space for the previous one. A write must fit into a JSON request
+    // (base64 adds a third), the request into a message between nodes (a frame), and the frame into
+    // a journal segment.
     let request = (write.unwrap_or(0) / 3 * 4).next_multiple_of(MIB) + MIB;
     let frame = Some(request + MIB).filter(|bytes| *bytes > 16 * MIB);
     // Never lower the frame size: values that were written under earlier flags must still fit.
@@ -139,6 +142,8 @@ fn translate_log(flags: &Flags, document: &mut ConfigDocument) -> Result<(), Fai
     Ok(())
 }
 
+/// Translates etcd's auto-compaction flags into the settings for how much history of the keys is
+/// kept.
 fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
     const RETENTION: &str = "auto-compaction-retention";
     let retention = flags.text(RETENTION).unwrap_or("0");

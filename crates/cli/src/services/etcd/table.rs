@@ -23,9 +23,10 @@ pub(super) struct Flag {
     pub(super) name: &'static str,
     /// Whether the flag is boolean, and so needs no value.
     pub(super) is_boolean: bool,
-    /// The value of the flag that matches what paxosd does anyway. That value causes no warning or
-    /// error.
+    /// A value with which the flag requests only what paxosd does anyway. With that value, the flag
+    /// causes no warning or error.
     pub(super) no_op_value: &'static str,
+    /// Whether paxosd translates, ignores or refuses the flag.
     pub(super) handling: Handling,
 }
 
@@ -106,6 +107,7 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
 ];
 
 impl Flag {
+    /// Returns all flags in `FLAG_TABLE`.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         FLAG_TABLE.iter().flat_map(|&(handling, names)| {
             names.split(' ').map(move |entry| {

@@ -1,4 +1,5 @@
-//! Rewrites the URLs that a configuration cannot have: those with port 0, and Unix sockets.
+//! Rewrites the URLs that etcd's flags allow but paxosd's configuration does not: URLs with port 0,
+//! and Unix sockets.
 
 use std::net::{Ipv4Addr, TcpListener};
 

@@ -53,9 +53,11 @@ const WAIT_REASON_NOT_ADDED: &str = "the members do not know this machine yet";
 const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data directory of a \
     member, and start again";
 
-/// A machine that requests its entry in the cluster's table of machines.
+/// A machine that asks a running cluster to admit it. The cluster responds with its table of
+/// machines.
 pub(crate) struct JoiningMachine<'a> {
     pub(crate) config: &'a Config,
+    /// This machine's entry in `config`.
     pub(crate) own_machine: &'a MachineConfig,
     /// Whether this machine must join under the machine number of `own_machine`. If false, the
     /// cluster assigns the number.
@@ -145,9 +147,9 @@ impl JoiningMachine<'_> {
                 JoinOutcome::Welcome(_, ref peer) => {
                     return self.check_peer_accepts_node_key(peer).await.map(|()| verdict);
                 }
-                // This machine has a fixed number, so it was added to the cluster's table of
-                // machines. A peer without such a table lags behind, or the cluster was restored.
-                // Retry for a while.
+                // A machine has a fixed number only if it was added to the cluster's table of
+                // machines. So if the peer has no such table, the peer lags behind, or the cluster
+                // was restored. Retry for a while.
                 JoinOutcome::NoTable if self.has_fixed_machine_number && may_lag() => {
                     WAIT_REASON_NO_MACHINE_TABLE.to_owned()
                 }
@@ -280,8 +282,8 @@ impl JoiningMachine<'_> {
     ) -> Option<LocalMemberTable> {
         let own = epoch.table().numbered(number)?.machine.clone();
         if !self.has_fixed_machine_number {
-            // Pass no configured machines: their numbers were derived locally from etcd's flags,
-            // and need not match the cluster's.
+            // Pass an empty list as the configured machines. Their numbers were derived locally
+            // from etcd's flags, and may differ from the numbers that the cluster uses.
             return LocalMemberTable::new(epoch.epoch().clone(), own, &[]);
         }
         let fits = own.nodes == self.own_machine.line()?.nodes

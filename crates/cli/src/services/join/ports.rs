@@ -26,8 +26,10 @@ use tokio_util::task::TaskTracker;
 use super::JOIN_REQUEST_INTERVAL;
 use crate::connect::nodes::reports::WAITING_TO_JOIN_PREFIX;
 
+/// The title of the error response that callers get while this machine waits to join.
 const WAITING_TO_JOIN_TITLE: &str = "This machine waits to join its cluster";
 
+/// The connection limits and timeouts of the ports while this machine waits to join.
 const SERVER_LIMITS: ServerLimits = ServerLimits {
     connections_max: 256,
     header_read_timeout: CALL_TIMEOUT,
@@ -47,6 +49,7 @@ pub(super) struct AddressCheckHandler {
 
 /// Serves one port of a machine that is waiting to join, before its nodes run.
 struct WaitingPortService {
+    /// The TLS settings of this port.
     tls: Tls,
     /// Why the machine still waits.
     wait_reason: watch::Receiver<String>,
@@ -120,8 +123,8 @@ impl WaitingPortService {
         ));
     }
 
-    /// Responds to a health check like a running node without a quorum. With etcd's options that
-    /// exclude the quorum from the check, the machine is healthy.
+    /// Responds to a health check as a running node without a quorum would: unhealthy. The response
+    /// is healthy only if the query has one of etcd's options that skip the quorum check.
     fn health_response(&self, query: Query<'_>) -> Response<Body> {
         let is_healthy = query.get("serializable") == Some("true")
             || query.get("exclude") == Some("linearizable_read");

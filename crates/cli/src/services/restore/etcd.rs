@@ -67,6 +67,7 @@ pub(crate) fn restore_snapshot_quietly(
         .map(drop)
 }
 
+/// Reads the etcd snapshot `file` into a key-value store. Warnings are passed to `warn`.
 fn read_snapshot_into_store(
     file: &Path,
     founder: &FoundingLearner,
@@ -80,8 +81,8 @@ fn read_snapshot_into_store(
     if !saved.has_checksum() {
         warn(format!("{} has no checksum, so damage may go unnoticed", file.display()));
     }
-    // Import the history only if the revisions are kept. Otherwise they jump ahead, and all earlier
-    // revisions are compacted anyway.
+    // Import the earlier versions of the keys only with `--keep-revisions`. Otherwise the new
+    // cluster starts at a far higher revision, and treats all earlier revisions as compacted.
     let has_history = founder.continuation.keeps_revisions;
     let mut store = match build_store_from_snapshot(file, &mut saved, config, has_history) {
         Err(failure) if has_history => {
@@ -91,8 +92,9 @@ fn read_snapshot_into_store(
         }
         adopted => adopted?,
     };
-    // `api.users` implies that all nodes support format version 8, because older nodes refuse that
-    // setting.
+    // Give the store a cluster id that does not derive from the cluster's name. That needs format
+    // version 8 on all nodes. The setting `api.users` proves that they support it, because older
+    // nodes refuse that setting.
     if config.api.users && config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
         store.begin_with_own_id();
     }

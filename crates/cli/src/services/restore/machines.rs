@@ -7,9 +7,9 @@ use paxosd_core::types::{AcceptorId, Epoch, Role};
 
 use crate::output::printable;
 
-/// The note that is printed after every restore with etcd's flags. paxosd cannot check its two
-/// requirements: each member sees only its own flags, and the data does not show whether the token
-/// is new.
+/// The note that is printed after a restore for a cluster that runs with etcd's flags. It states
+/// two requirements that paxosd cannot check: each member sees only its own `--initial-cluster`,
+/// and the data does not show whether the token is new.
 pub(crate) const ETCD_FLAGS_NOTE: &str =
     "note: all members need the same --initial-cluster, and a new
   --initial-cluster-token. The old token brings back the nodes' first key.
@@ -26,6 +26,7 @@ pub(super) fn outdated_config_warning(
         .or_else(|| is_from_etcd_flags.then(|| ETCD_FLAGS_NOTE.to_owned()))
 }
 
+/// Returns a warning if the machines in `config` differ from those that the saved `epoch` records.
 fn machine_mismatch_warning(
     config: &Config,
     is_from_etcd_flags: bool,

@@ -28,17 +28,22 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::services::backup_file::describe_keys_and_leases;
 
-/// The learner whose directory receives the saved data. The other learners of the new cluster copy
-/// the data from it.
+/// The learner into whose directory a backup is restored. The other learners of the new cluster
+/// copy the data from this learner.
 pub(crate) struct FoundingLearner {
+    /// The learner's node name.
     name: String,
+    /// The learner's storage directory.
     pub(crate) node_dir: PathBuf,
+    /// The cluster name, node id and role that are recorded in the restored directory.
     pub(crate) identity: Identity,
-    /// The segment size in bytes, and the current Unix time in milliseconds.
+    /// The configured size of a log segment file in bytes, and the Unix time in milliseconds at
+    /// which this value was created.
     pub(crate) segment_bytes_and_now_ms: (u64, u64),
-    /// With which list indices and key revisions the new cluster continues after the saved data.
+    /// How the new cluster numbers new values and key revisions after the restored data
+    /// (`--skip-to` and `--keep-revisions`).
     pub(crate) continuation: Continuation,
-    /// The highest revision that callers have seen, if the operator has named it.
+    /// The value of `--above`: the highest key revision that callers of the old cluster have seen.
     highest_revision_seen: Option<Revision>,
     /// The configuration of the new cluster.
     pub(crate) config: Config,
@@ -77,8 +82,8 @@ impl FoundingLearner {
         })
     }
 
-    /// Checks that the learner's directory is unused, and that `--skip-to` fits data whose last
-    /// value has the index `newest`.
+    /// Checks that the learner's directory is empty, and that `--skip-to` is above `newest`, the
+    /// index of the last value in the backup.
     pub(crate) fn check_can_restore(&self, newest: Index) -> Result<(), Failure> {
         check_target(&self.node_dir, newest, self.continuation.skip_to).map_err(|error| {
             restore_failure(error, |error| Failure::from(anyhow::Error::new(error)))
@@ -98,13 +103,15 @@ impl FoundingLearner {
         self.continuation.skip_to.unwrap_or_else(|| newest.next())
     }
 
-    /// Returns a message that explains at which revision the keys continue after the revision
-    /// `newest`. `redo` describes what the operator must do before repeating the command with
-    /// `--above`.
+    /// Returns a message that tells the operator at which revision the keys continue after a
+    /// restore. `newest` is the last restored revision. The message may advise repeating the
+    /// command with `--above`, and `redo` says what the operator must do first.
     pub(crate) fn describe_next_revision(&self, newest: Revision, redo: &str) -> String {
         self.describe_next_revision_above(self.highest_revision_seen, newest, redo)
     }
 
+    /// Like `describe_next_revision`. The message also says that the next revision is above `seen`,
+    /// if that is set.
     fn describe_next_revision_above(
         &self,
         seen: Option<Revision>,
@@ -186,6 +193,8 @@ impl FoundingLearner {
         Ok(())
     }
 
+    /// Writes the learner's directory from `backup`, and returns the restored key-value store.
+    /// `broken` builds the failure for a damaged backup.
     fn write_restored_directory<R: Read>(
         &self,
         backup: Backup<R>,
@@ -216,6 +225,7 @@ impl FoundingLearner {
         Ok(keys)
     }
 
+    /// Prints a note about the users in the restored `table` of users and roles, if it has any.
     fn print_restored_users_note(&self, table: &Table) -> Result<(), Failure> {
         if table.users.is_empty() {
             return Ok(());

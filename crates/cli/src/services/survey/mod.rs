@@ -54,8 +54,9 @@ async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, 
                     plan.machines.clear();
                     (Some(reported), plan)
                 }
-                // The user's file is newer than the nodes' configuration. Also query the nodes that
-                // it no longer lists, because one of them may still be the leader.
+                // The user's configuration file lists nodes that the report lacks, so the file is
+                // newer than the nodes' configuration. Query all nodes directly. Include the nodes
+                // that only the report lists, because one of them may still be the leader.
                 Some(reported) if !lists_all_nodes(&reported, config) => {
                     if config.nodes.iter().any(|node| has_node(&reported, node)) {
                         add_reported_nodes_to_plan(&mut plan, &reported);
@@ -76,7 +77,8 @@ async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, 
     if plan.machines.is_empty() {
         plan.machines.clone_from(&reported.machines);
     }
-    // An older version counts the nodes in its configuration file instead of the current members.
+    // Older versions omit `learners` from their report. Their node counts are unreliable, because
+    // they count the nodes in the configuration file instead of the current members.
     let is_old = reported.asked.is_some() && reported.learners.is_none();
     let is_silent =
         |node: &Node| UNRESPONSIVE_STATES.contains(&&*node.state) && !node.api.is_empty();
@@ -109,12 +111,13 @@ fn is_own_survey_more_accurate(observed: &Cluster, reported: &Cluster, is_old: b
         cluster.nodes.iter().filter(|node| !UNRESPONSIVE_STATES.contains(&&*node.state)).count()
     };
     let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
-    // More nodes may respond to this process than to the reporting node, which means a network
-    // partition. If `observed` has no warning, using it would hide that problem.
+    // If more nodes respond to this process than to the reporting node, the network is partitioned.
+    // Showing `observed` would hide the partition, unless `observed` has a warning of its own.
     let hides_partition = reported.can_write
         && responding(observed) > responding(reported)
         && observed.findings.iter().all(|finding| finding.severity == Severity::Info);
-    // Without a configuration file, this process cannot tell whether the journals are full.
+    // Keep a report of full journals. This process may have missed the problem, because it knows
+    // the journals' size limit only from a configuration file.
     let misses_full_journals =
         has_finding(reported, Kind::JournalsFull) && !has_finding(observed, Kind::JournalsFull);
     let knows_more =
@@ -122,6 +125,7 @@ fn is_own_survey_more_accurate(observed: &Cluster, reported: &Cluster, is_old: b
     knows_more && !hides_partition && !misses_full_journals
 }
 
+/// Whether a problem of this `kind` was detected in `cluster`.
 fn has_finding(cluster: &Cluster, kind: Kind) -> bool {
     cluster.findings.iter().any(|finding| finding.kind == kind.word())
 }
@@ -159,6 +163,8 @@ pub(crate) async fn survey_all_nodes(client: &HttpClient, config: &Config, env: 
     Surveyor::new(client.clone()).look(&survey_plan_from_config(config, env)).await
 }
 
+/// Returns the list of nodes to query for their state, when the nodes come from a configuration
+/// file.
 fn survey_plan_from_config(config: &Config, env: &Env) -> Plan {
     let mut plan = Plan::of(config, rfc3339(unix_ms()));
     for (target, node) in plan.nodes.iter_mut().zip(&config.nodes) {
@@ -194,7 +200,8 @@ async fn request_report(
     let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
     let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
     let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
-    // A removed machine may still respond, so keep trying until a report is current.
+    // A machine that was removed from the cluster may still respond, with an outdated report. So
+    // keep querying nodes until a report looks up to date.
     let is_enough = |report: &Cluster| {
         if report.machines_in_log { report.can_write } else { lists_all_nodes(report, config) }
     };

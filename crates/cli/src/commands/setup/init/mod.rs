@@ -79,8 +79,8 @@ fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
         }
     }
     // If the cluster had a single machine, that machine's configuration may still list only itself.
-    // After losing its disk it would found a new cluster. So it too gets a join marker, the file
-    // that prevents this.
+    // After losing its disk, the machine would then form a new, empty cluster. So it also gets a
+    // join marker, the file that makes a machine join instead.
     let lone = kept.first().filter(|_| kept.len() == 1);
     if let Some(MachineConfig { name, .. }) = lone {
         let dir = args.dir.join(name);
@@ -93,8 +93,8 @@ fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
         files::write_private_file(&dir, CONFIG_FILE, config.text())?;
     }
     numbers::store_highest_machine_number(&args.dir, &config)?;
-    // Write the administrator's configuration last, so that it lists the machines only when they
-    // have their files.
+    // Write the administrator's configuration last. If the command is interrupted, that
+    // configuration then lists no machine whose files are missing.
     files::write_private_file(&admin, CONFIG_FILE, config.text())?;
     fs::remove_file(admin.join(call::UNFINISHED_ADD_MARKER_FILE)).ok();
     // If the running cluster has added the machines itself, the existing machines need no new
@@ -122,9 +122,9 @@ fn add_or_replace_machines(
     let Some(added) =
         call::add_to_running_cluster(&args.dir.join("admin"), &old, wanted, replaced)?
     else {
-        // Record in the configuration file which machine is replaced. Omitting that machine's line
-        // is not enough: if the machine was added through the API, the other machines' files may
-        // never have listed it.
+        // Add a comment to the configuration file that names the replaced machine. Removing the
+        // machine's entry would not signal the change: if the machine was added through the API,
+        // the other machines' files may never have had that entry.
         let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
             return Ok((planned, None));
         };

@@ -49,8 +49,8 @@ pub(super) struct NodeIdAllocator {
 }
 
 impl NodeIdAllocator {
-    /// Collects the ids that `config` uses. Those of a machine that is being replaced are still in
-    /// use.
+    /// Creates an allocator that avoids the node ids in `config`. The ids of a machine that is
+    /// being replaced are avoided too.
     pub(super) fn of(config: &Config) -> Self {
         let newest = config.machines.iter().max_by_key(|machine| machine.number());
         let last_node = newest.and_then(|machine| config.named(machine.node_names().last()?));

@@ -46,8 +46,9 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
             "The machines have other hosts now. admin/{PREVIOUS_CONFIG_FILE} has the old ones."
         ))?;
     }
-    // Write these two files first. For a test restore (`--drill`), the copied directory then never
-    // points to the real cluster, even if a later step fails.
+    // Write the configuration and the environment file first. In a test restore (`--drill`),
+    // `admin` is a copy of the real cluster's directory. It must not keep pointing to the real
+    // cluster if a later step fails.
     files::write_private_file(&admin, CONFIG_FILE, config.text())?;
     write_admin_env_file(&admin)?;
     certs::issue_for_machines(&admin.join("tls"), &config, &[])?;
@@ -55,8 +56,9 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
     for machine in &config.machines {
         let machine_dir = dir.join(&machine.name);
         create_machine_dir(&admin, &machine_dir, machine, &config)?;
-        // The join marker stops the machine from founding a new cluster. Write one without peers
-        // over any earlier marker, whose peers would make the machine contact the old cluster.
+        // The join marker file stops the machine from forming a new, empty cluster. Overwrite any
+        // earlier marker with one that names no peers, so that the machine does not contact the old
+        // cluster.
         files::write_private_file(
             &machine_dir,
             &Config::join_marker_name(&machine.name),
@@ -123,8 +125,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns the names and contents of the optional files that the configuration refers to: the
-/// secret key with which nodes authenticate, and the CA of the callers. The key is generated anew,
-/// because the machines may have got another key since the copy in `admin` was written.
+/// secret key with which nodes authenticate, and the CA of the callers. A new key is generated,
+/// because the copy in `admin` may be out of date: the key may have been changed on the machines
+/// since.
 fn renew_node_key_and_read_extra_files(
     admin: &Path,
     config: &Config,

@@ -104,6 +104,7 @@ fn kubernetes_incompatibilities(config: &Config) -> Vec<String> {
     problems
 }
 
+/// Returns a message if the node's name or host would not work in Kubernetes.
 fn node_incompatibility(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
     let is_reserved = YAML_RESERVED_WORDS.contains(&name.as_str())
         || ["-services", "-external"].iter().any(|end| name.ends_with(end))

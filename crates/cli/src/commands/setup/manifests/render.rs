@@ -12,11 +12,13 @@ use crate::output::exit::{Exit, Failure};
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-/// The roles that callers outside of Kubernetes reach, with their API and monitor ports there.
+/// The Kubernetes node ports for callers outside of Kubernetes. Each item is a role, the node port
+/// for its API, and the node port for its monitoring.
 const NODE_PORTS: [(Role, u16, u16); 3] =
     [(Role::Client, 30601, 30801), (Role::Proposer, 30301, 30811), (Role::Learner, 30501, 30821)];
 
-/// The section that is appended to a configuration without `keys`.
+/// The YAML section that limits the size of the key-value store. It is appended to a configuration
+/// that has no `keys` section.
 const DEFAULT_KEYS_SECTION: &str = "
 # What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
 keys:
@@ -83,7 +85,7 @@ pub(super) fn render_manifest_files(config: &Config, except: &[String]) -> Vec<(
     files
 }
 
-/// The Service, the claim and the Deployment of `node`.
+/// Returns the YAML for the `Service`, the `PersistentVolumeClaim` and the `Deployment` of `node`.
 fn render_node_objects(node: &NodeConfig) -> String {
     let (cpu, memory, memory_max, startup_s) = match node.role {
         Role::Proposer => ("50m", "64Mi", "1Gi", 120),
