@@ -19,6 +19,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Stands for "no timeout". Adding a much longer duration to an `Instant` would overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
+/// The callback that `Client::on_notice` sets.
 type NoticeListener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
 
 /// A client for one cluster. Each call goes to the node that responded last, and fails over to the
@@ -27,6 +28,7 @@ type NoticeListener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
 /// Clones are cheap, and share their connections and their preferred node.
 #[derive(Clone)]
 pub struct Client {
+    /// One transport for each node.
     pub(crate) nodes: Arc<[Box<dyn Transport>]>,
     /// Which node to try first. Shared by clones.
     pub(crate) preferred: Arc<PreferredNode>,
@@ -37,6 +39,7 @@ pub struct Client {
     /// Whether the nodes are proposers or learners rather than client nodes (gateways). Those roles
     /// serve the list of values under different HTTP paths.
     pub(crate) skips_gateways: bool,
+    /// The callback that is told why a call is delayed, if the user has set one.
     pub(crate) notice_listener: Option<NoticeListener>,
 }
 

@@ -31,6 +31,7 @@ fn read_system_uptime() -> Duration {
     use std::sync::{Mutex, PoisonError};
     use std::time::{Instant, SystemTime};
 
+    /// The monotonic time, the wall clock time and the result of the previous call.
     static PREVIOUS_READING: Mutex<Option<(Instant, SystemTime, Duration)>> = Mutex::new(None);
     let mut last = PREVIOUS_READING.lock().unwrap_or_else(PoisonError::into_inner);
     let steady = Instant::now();

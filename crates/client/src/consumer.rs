@@ -50,16 +50,19 @@ impl Client {
 #[must_use = "it reads nothing until you call `next`"]
 pub struct Consumer {
     client: Client,
+    /// The key in which the consumer stores its position.
     position_key: Bytes,
+    /// The consumer reads the events whose names begin with this prefix.
     prefix: Bytes,
-    /// The reader that `next` is using while it has not found an event yet. If it is `None`, `next`
-    /// loads the stored position again.
+    /// The reader with which `next` searches for events. It is kept only until an event is found.
+    /// If it is `None`, `next` loads the stored position again.
     reader: Option<PositionedReader>,
 }
 
 /// Reads events, starting at the position that was loaded from the consumer's key.
 #[derive(Debug)]
 struct PositionedReader {
+    /// Reads the pages of events.
     events: Events,
     /// The revision of the consumer's key when it was loaded, or 0 if the key did not exist.
     position_key_revision: u64,
@@ -106,8 +109,9 @@ impl Consumer {
             let page = match reader.events.next_page().await {
                 Ok(Some(page)) => page.into_inner(),
                 Err(error) if is_freshly_loaded => return Err(error),
-                // The reader's position may be outdated: a restore may have rolled back the key
-                // too, or another consumer may have advanced it. Load the position again.
+                // The reader's position may be outdated. A restore may have rolled back the key
+                // that stores the position, or another consumer may have advanced the position. So
+                // load it again.
                 Ok(None) | Err(_) => {
                     self.reader = None;
                     continue;

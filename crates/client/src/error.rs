@@ -13,13 +13,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone)]
 pub struct Error(pub(crate) Box<ErrorDetails>);
 
+/// The content of an `Error`, which keeps it in a box.
 #[derive(Clone)]
 pub(crate) struct ErrorDetails {
     pub(crate) kind: ErrorKind,
+    /// Whether the failed call has changed anything.
     pub(crate) outcome: Outcome,
     pub(crate) message: String,
     /// The error response, if a node or a proxy sent one.
     pub(crate) problem: Option<Problem>,
+    /// The idempotency key that all attempts of the failed write carried, if any.
     pub(crate) idempotency_key: Option<String>,
 }
 
@@ -68,8 +71,8 @@ pub enum ErrorKind {
     LockUnconfirmed,
     /// The lock's lease or key is gone, so another caller may already hold the lock.
     LockLost,
-    /// The list of values no longer has some that the client has read, because the cluster was
-    /// wiped or restored.
+    /// Some values that the client has already read are no longer in the list of values, because
+    /// the cluster was wiped or restored.
     ListReplaced,
     /// An argument cannot be used. Nothing was sent.
     InvalidInput,
@@ -148,9 +151,9 @@ impl Error {
         self.0.idempotency_key.as_deref()
     }
 
-    /// Returns whether the conditions held in an earlier, different transaction that had already
-    /// used this call's idempotency key. Returns `None` if the call failed for any other reason.
-    /// Retry the same work under a new key only after `Some(false)`.
+    /// If this call failed because a different, earlier transaction had used the same idempotency
+    /// key, returns whether the conditions of that transaction held. Returns `None` if the call
+    /// failed for any other reason. Retry the same work under a new key only after `Some(false)`.
     #[must_use]
     pub fn first_succeeded(&self) -> Option<bool> {
         Some(self.problem()?.first?.succeeded)

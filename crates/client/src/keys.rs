@@ -80,7 +80,9 @@ impl Client {
 #[must_use = "it does nothing until you await it"]
 pub struct Put<'c> {
     client: &'c Client,
+    /// The HTTP request to send.
     call: Call,
+    /// The id of the lease to which the key is attached.
     lease: Option<i64>,
 }
 
@@ -120,6 +122,7 @@ impl<'c> IntoFuture for Put<'c> {
 #[must_use = "it does nothing until you await it"]
 pub struct Delete<'c> {
     client: &'c Client,
+    /// The HTTP request to send.
     call: Call,
 }
 

@@ -78,12 +78,14 @@ impl Client {
 pub struct Lease {
     client: Client,
     id: i64,
+    /// The lease's TTL and earliest expiry, which all clones share.
     lifetime: Arc<Mutex<LeaseLifetime>>,
 }
 
 /// The local, conservative view of a lease's lifetime.
 #[derive(Debug)]
 struct LeaseLifetime {
+    /// How long the lease lasts after a renewal.
     ttl: Duration,
     /// The earliest time at which the lease can expire, on the clock of [`uptime`].
     earliest_expiry: Duration,
@@ -181,8 +183,9 @@ impl Lease {
     /// Like [`Lease::next_renewal`], but for the holder of a lock, which must stop working before
     /// its lease expires.
     ///
-    /// Fails with `LockLost` if the lease no longer exists, and with `LockUnconfirmed` if just
-    /// enough of the lease is left to stop working. Cancel-safe: the next call continues.
+    /// Fails with `LockLost` if the lease no longer exists. Fails with `LockUnconfirmed` if no
+    /// renewal has succeeded by the time that the holder must begin to stop. Cancel-safe: the next
+    /// call continues.
     pub async fn confirm(&self) -> Result<()> {
         let mut why = "it was not renewed in time".to_owned();
         let safe_time_left = || self.time_left().saturating_sub(self.ttl() / SAFETY_MARGIN_DIVISOR);

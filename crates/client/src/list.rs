@@ -35,6 +35,8 @@ impl Client {
         self.call(self.append_call(key, "values", values)?).await
     }
 
+    /// Builds an append request with the idempotency key `key`. Its JSON body has `content` in the
+    /// field `field`.
     fn append_call(&self, key: &str, field: &str, content: impl Serialize) -> Result<Call> {
         let path = if self.skips_gateways { "/propose" } else { "/send" };
         Call::post(Effect::Idempotent, path, &BTreeMap::from([(field, content)]))?

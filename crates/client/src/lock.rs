@@ -42,10 +42,13 @@ impl Client {
 #[must_use = "it locks nothing until you call `run`"]
 pub struct LockRequest {
     client: Client,
+    /// The name of the lock.
     name: String,
     /// A description of the holder, which other callers can see.
     holder: String,
+    /// The TTL of the lock's lease: how long the lock stays taken if this process dies.
     ttl: Duration,
+    /// How long to wait for the lock before failing with `LockTaken`.
     wait_timeout: Duration,
 }
 
@@ -199,6 +202,7 @@ pub struct Lock {
     key: String,
     /// The revision that created `key`, which is its position in the queue.
     created_revision: u64,
+    /// The lease to which `key` is attached. The lock is lost if the lease expires.
     lease: Lease,
 }
 

@@ -22,6 +22,7 @@ impl Client {
 
     /// Revokes those of `leases` that still have no keys, and returns how many were revoked.
     pub async fn prune(&self, leases: &[i64]) -> Result<u64> {
+        /// The response, with the number of revoked leases.
         #[derive(Deserialize)]
         struct Pruned {
             revoked: u64,
@@ -81,6 +82,7 @@ impl Item for LockStatus {
     }
 }
 
+/// One response with leases or locks.
 #[derive(Deserialize)]
 struct Page<T> {
     #[serde(rename = "leases", alias = "locks")]
@@ -94,6 +96,7 @@ pub struct Overview {
     client: Client,
     /// The key prefix, already URL-encoded.
     prefix: String,
+    /// The maximum number of items to read in total.
     limit: u64,
 }
 

@@ -135,8 +135,9 @@ impl Keys {
         loop {
             let call = Call::post(Effect::None, "/v3/kv/range", &range.to_json())?;
             let found = self.client.call::<RangeResponse>(call).await;
-            // A stored key can be too long even for a range request. In that case, start after the
-            // first half of the key.
+            // The key after which the page starts can be too long even for a request body. In that
+            // case, shorten it to its first half. The shorter key sorts earlier, so no key is
+            // missed.
             let (half, _) = range.after.split_at(range.after.len() / 2);
             let is_too_large =
                 found.as_ref().is_err_and(|error| error.kind() == ErrorKind::RequestTooLarge);
@@ -147,8 +148,8 @@ impl Keys {
             let RangeResponse { kvs, more } = found?.into_inner();
             let is_last = !more || kvs.is_empty();
             let mut keys = kvs.into_iter().map(KeyValue::into_entry).collect::<Result<Vec<_>>>()?;
-            // If the start key was shortened above, the response also has `after`, and possibly
-            // earlier keys. Remove them.
+            // If the start key was shortened above, the response also contains the key `after`, and
+            // possibly earlier keys. They were returned before, so remove them.
             keys.retain(|entry| entry.key > after);
             if is_last || !keys.is_empty() {
                 let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);

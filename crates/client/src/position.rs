@@ -9,9 +9,10 @@ use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 #[derive(Debug, Clone)]
 pub(crate) struct LastReadValue {
     index: u64,
+    /// The id of the request that appended the value.
     request_id: String,
-    /// The id of the most recent history of the list that is known to contain the value. Each
-    /// restore starts a new history.
+    /// Responses carry a history id, which changes each time that the cluster is restored. This is
+    /// the latest such id under which the value was found in the list.
     verified_history: Option<String>,
 }
 
@@ -33,8 +34,9 @@ impl LastReadValue {
     }
 
     /// Checks that this value survived a restore, and fails with `ListReplaced` if it did not.
-    /// `history` is the id from the latest response, which changes with each restore. If that id
-    /// has changed, returns the index after the value.
+    /// `history` is the history id in the latest response, which changes with each restore. If a
+    /// restore has happened since the previous check, returns the index after this value, and
+    /// otherwise `None`.
     pub(crate) async fn verify_in_history(
         &mut self,
         client: &Client,
@@ -64,8 +66,8 @@ impl LastReadValue {
             }
             Ok(page) if page.last_request_id.as_ref() == Some(&self.request_id) => {}
             Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
-            // The value was deleted because of its age or the size of the list. Nothing points to a
-            // restore.
+            // The cluster has deleted the value to limit the age or the size of the list of values.
+            // There is no sign of a restore, so the reader may continue.
             Err(error)
                 if self.verified_history.is_none()
                     && index == self.index

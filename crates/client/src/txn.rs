@@ -30,6 +30,8 @@ impl Client {
         self.send_txn(txn, Some(key)).await
     }
 
+    /// Sends `txn`. `key` is the caller's idempotency key. If it is `None`, a transaction that
+    /// writes gets a random key.
     async fn send_txn(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
         let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
         // A read-only transaction is safe to retry, so it needs no idempotency key.

@@ -22,6 +22,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// How many values the first request asks for.
 const FIRST_PAGE_VALUES: u64 = 128;
+/// The most values that one request asks for.
 const PAGE_VALUES_MAX: u64 = 1000;
 
 /// The number of values per request grows by at most this factor at a time, and is divided by this
@@ -32,9 +33,11 @@ const PAGE_SIZE_FACTOR: u64 = 8;
 /// limit.
 const RETRY_DURING_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-/// The bounds for the timeout of a long poll, whatever the client's timeout is. Shorter polls would
-/// load the nodes, and longer ones would wait too long for a node that has vanished.
+/// The minimum timeout of a long poll, whatever the client's timeout is. Shorter polls would load
+/// the nodes.
 pub(crate) const LONG_POLL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The maximum timeout of a long poll. Longer polls would wait too long for a node that has
+/// vanished.
 pub(crate) const LONG_POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
@@ -59,8 +62,9 @@ impl Client {
         Ok(self.read(None, Some(1)).await?.delivered_index)
     }
 
-    /// Reads one page. Without `from`, the page has the newest values. If `from` is the first of
-    /// the indices that a restore has skipped, the page starts after them.
+    /// Reads one page of the list of values, starting at the index `from`. Without `from`, the page
+    /// has the newest values. A restore can leave a gap of unused indices. If `from` is the first
+    /// index of such a gap, the page starts after the gap.
     #[doc(hidden)]
     pub async fn read(
         &self,
@@ -77,6 +81,7 @@ impl Client {
         }
     }
 
+    /// Builds a request that reads the list of values, starting at the index `from`.
     pub(crate) fn list_read_call(&self, from: Option<u64>) -> Call {
         let path = if self.skips_gateways { "/get-values" } else { "/read" };
         Call::get(path).with_query_parameter("from", from)
@@ -116,14 +121,15 @@ impl Values {
     }
 
     /// Makes the reader wait for new values instead of ending at the newest one. It also keeps
-    /// waiting while no node responds. Reading fails with [`ErrorKind::ListReplaced`] if the list
-    /// does not have the value before the next index.
+    /// waiting while no node responds. Reading fails with [`ErrorKind::ListReplaced`] if the value
+    /// just before the reader's position is not in the list, as after a wipe or a restore.
     pub fn follow(self) -> Self {
         let client = self
             .client
             .with_timeout(self.client.timeout.clamp(LONG_POLL_TIMEOUT_MIN, LONG_POLL_TIMEOUT_MAX));
-        // A long poll looks like a hanging node, and so makes the client prefer another node. Give
-        // this reader its own preference, so that the client's other calls are not affected.
+        // While a long poll waits, its node appears to hang, so the client would switch to another
+        // node for later calls. Give this reader its own record of the preferred node, so that the
+        // client's other calls are not affected.
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
@@ -155,9 +161,9 @@ impl Values {
             && self.last_index_at_start.is_none()
             && self.next_index > 1
         {
-            // Remember the value before the start index now, to detect a restore that happens
-            // before the first new value arrives. Errors can be ignored here, because the request
-            // below meets them again.
+            // Let `last_index` remember the value just before the start index. The reader can then
+            // detect a restore that happens before the first new value arrives. An error is ignored
+            // here, because `fetch_page` would get the same error.
             self.last_index().await.ok();
         }
         let Some(page) = self.fetch_page().await? else { return Ok(None) };
@@ -182,8 +188,8 @@ impl Values {
     pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
         let gap = self.next_index
             ..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next_index)?;
-        // If no page was read yet, move the end by the size of the gap, so that the caller's limit
-        // counts from the oldest existing value.
+        // If no page was read yet, raise `end_index` by the number of deleted values. The caller's
+        // limit then counts from the oldest value that still exists.
         if self.last_index_at_start.is_none() {
             self.end_index = self.end_index.saturating_add(gap.end - gap.start);
         }
@@ -209,7 +215,8 @@ impl Values {
         self.next_index = newest.saturating_sub(count) + 1;
         self.last_read_value =
             LastReadValue::after(&page).filter(|position| position.precedes(self.next_index));
-        // Indices that a restore has skipped hold no values, so move the start back past them.
+        // A restore can leave a gap of indices without values. If the start falls into such a gap,
+        // move it back, so that the reader still returns `count` values.
         while (2..=newest).contains(&self.next_index) {
             let page: Result<Response<ValuesPage>> = self.client.call(self.page_request(1)).await;
             let gap =
@@ -266,9 +273,9 @@ impl Values {
     }
 
     /// Returns whether the reader may skip `gap`, a range of indices that a restore has left
-    /// without values. It may if it has read all values before the gap, and none after it. The
-    /// reader can already be inside the gap, if it had skipped a smaller gap that a second restore
-    /// has widened.
+    /// without values. That is allowed if the reader has read all values before the gap, and none
+    /// after it. The reader may already be inside the gap: it has skipped a smaller gap, and a
+    /// second restore has then widened that gap.
     fn can_skip_gap(&self, gap: &Range<u64>) -> bool {
         let has_stepped_in =
             self.last_read_value.as_ref().is_some_and(|position| position.precedes(gap.start));
@@ -288,9 +295,9 @@ impl Values {
             && let Some(next) = position.verify_in_history(&self.client, history).await?
             && next < self.next_index
         {
-            // The reader has skipped indices that had no values, but after the new restore they may
-            // have some. Go back, and fail with a temporary error so that the page is requested
-            // again.
+            // The reader has skipped a gap of unused indices that an earlier restore left. After
+            // the new restore, those indices may hold values. Go back to them, and fail with a
+            // temporary error so that the page is requested again.
             self.end_index -= self.next_index - next;
             self.next_index = next;
             return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
@@ -309,6 +316,7 @@ impl Values {
         Ok(page.delivered_index)
     }
 
+    /// Builds the request for the next `count` values.
     fn page_request(&self, count: u64) -> Call {
         // The value at `next_index` never changes once it is chosen. So a stale read is safe: any
         // learner may return the value as soon as it has it, without asking a quorum.

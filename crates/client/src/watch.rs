@@ -113,6 +113,7 @@ struct Cursor {
     highest_revision_seen: u64,
     /// The watched key or prefix.
     watched_key_or_prefix: Vec<u8>,
+    /// The open stream of changes from a node. `None` while the watch is not connected.
     event_stream: Option<EventStream>,
     /// Tracks whether the nodes are currently failing to respond.
     outage: Outage,
@@ -135,6 +136,7 @@ impl Cursor {
         }
     }
 
+    /// Waits for the next revision that changes a watched key. Reconnects if the stream fails.
     async fn next(&mut self) -> Result<Response<Changes>> {
         loop {
             let mut events = match self.event_stream.take() {
@@ -181,6 +183,7 @@ impl Cursor {
         self.connect().await
     }
 
+    /// Opens a stream of changes that starts at `next_revision`.
     async fn connect(&self) -> Result<EventStream> {
         let response = self
             .client
@@ -193,12 +196,15 @@ impl Cursor {
     }
 }
 
-/// The server-sent events of one node. Each has one line of data, of any length.
+/// The server-sent events from one node. Each event has one line of data, of any length.
 struct EventStream {
+    /// The streaming response from which the events are read.
     response: RawResponse,
+    /// The received bytes that have not been returned as an event yet.
     unparsed_bytes: BytesMut,
-    /// Whether any data has arrived. The first event gets a longer timeout, because it may be a
-    /// very large event on which the previous node timed out.
+    /// Whether any data has arrived on this stream. Until then, the timeout is longer: the watch
+    /// may have left its previous node because a very large event took too long, and that event now
+    /// comes first.
     has_received_data: bool,
 }
 
@@ -240,6 +246,7 @@ impl EventStream {
     }
 }
 
+/// Sends health probes to `node` at intervals, and returns when one fails or times out.
 async fn until_probe_fails(client: &Client, node: usize) {
     loop {
         sleep(NODE_PROBE_INTERVAL).await;

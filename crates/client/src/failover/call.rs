@@ -40,6 +40,7 @@ pub struct Call {
     adds_timeout_parameter: bool,
     /// Whether only the leader serves this request. See `for_leader`.
     pub(crate) is_for_leader: bool,
+    /// The size limit of the response body.
     pub(crate) response_bytes_max: usize,
 }
 
@@ -113,8 +114,8 @@ impl Call {
     }
 
     /// Adds the idempotency `key` to a put, delete or transaction, and prefixes its path with
-    /// `/once`. An older node would ignore the key. It does not serve that path, so it cannot apply
-    /// the write.
+    /// `/once`. An older node would ignore the key, and apply a retry a second time. The prefix
+    /// prevents that, because older nodes reject `/once` paths.
     pub(super) fn with_once_path_and_key(self, key: &str) -> Result<Self> {
         Self { path: format!("/once{}", self.path), ..self }.with_idempotency_key(key)
     }

@@ -30,8 +30,9 @@ pub use self::raw_response::RawResponse;
 pub use self::turns::HedgedAttempts;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
-/// The path of a cheap read that tests whether a node reaches a quorum. It reads a lease, which is
-/// also allowed to callers whose permissions cover only some prefixes.
+/// The path of the health probe, a cheap read that tests whether a node reaches a quorum. The probe
+/// reads a lease instead of a key, because a caller whose permissions cover only some key prefixes
+/// may still read leases.
 const QUORUM_PROBE_PATH: &str = "/leases/1";
 
 /// For this long after a node has applied a write, the next write is sent to it without a health
@@ -42,6 +43,7 @@ const SKIP_PROBE_AFTER_WRITE_FOR: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct PreferredNode(Mutex<PreferredNodeState>);
 
+/// What the client has learned from earlier calls, and uses to route and send the next call.
 #[derive(Debug, Default, Clone, Copy)]
 struct PreferredNodeState {
     /// The index of the preferred node in `Client::nodes`.
@@ -50,6 +52,7 @@ struct PreferredNodeState {
     last_write_at: Option<Instant>,
     /// Whether any node has ever responded successfully.
     has_any_response: bool,
+    /// Whether the cluster is known to accept idempotency keys on puts, deletes and transactions.
     idempotency_support: once::IdempotencySupport,
     /// The total time that cancelled calls have waited since the last response. See
     /// `CancellationGuard` in `turns.rs`.
@@ -155,6 +158,8 @@ impl Client {
         (first..self.nodes.len()).chain(0..first).collect()
     }
 
+    /// Sends `call` once, to the node with the index `node`. `left` is the time that remains for
+    /// the call.
     async fn send_to_node(&self, node: usize, call: &Call, left: Duration) -> Result<RawResponse> {
         let transport = self.nodes.get(node).expect("positions come from this list");
         raw_response::send_with_timeout(node, transport.as_ref(), call, left).await
@@ -167,8 +172,8 @@ impl Client {
         while let Some((_, response)) = turns.next(call).await {
             let Err(error) = response else { return response };
             if !failures.add(error) {
-                // The error is final. For a write, still wait for the attempts in flight: the
-                // caller must learn whether one of them may have been applied.
+                // Trying another node would not help. For a write, still wait for the attempts in
+                // flight: the caller must learn whether one of them may have been applied.
                 if call.effect == Effect::None {
                     break;
                 }

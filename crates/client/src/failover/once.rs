@@ -21,9 +21,10 @@ use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 /// After a cluster has refused idempotency keys, writes are sent without them for this long.
 const SKIP_UNSUPPORTED_IDEMPOTENCY_FOR: Duration = Duration::from_secs(10);
 
-/// The largest body that is sent below `/once` without first probing whether the cluster serves
-/// that path. An older node does not read the body, and may close the connection while a larger
-/// body is still being sent. The outcome of the write would then be unknown.
+/// Writes with an idempotency key go to paths that begin with `/once`, which older nodes do not
+/// serve. Before sending a body larger than this, the client tests whether the cluster serves those
+/// paths. An older node may close the connection while a large body is still being sent, and the
+/// outcome of the write would then be unknown.
 const UNPROBED_BODY_BYTES_MAX: usize = 4 << 10;
 
 /// Whether the cluster supports idempotency keys on puts, deletes and transactions.
@@ -88,8 +89,8 @@ impl Client {
         }
         let plain =
             self.with_timeout(self.timeout.saturating_sub(began.elapsed())).call(call).await;
-        // If the write is denied both with and without an idempotency key, a proxy may be the
-        // cause. That does not show that the cluster is too old for such keys.
+        // Remember that the cluster is too old for idempotency keys, unless the plain write was
+        // denied too. In that case, a proxy may have denied both attempts.
         if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             self.preferred.state().idempotency_support =
                 IdempotencySupport::RefusedAt(Instant::now());
@@ -107,8 +108,8 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if !is_supported && call.body_bytes() > UNPROBED_BODY_BYTES_MAX {
-            // The probe has no idempotency key, so a node that serves the path responds with 400
-            // and writes nothing.
+            // Test whether the nodes serve `/once` paths. The test request has no idempotency key,
+            // so a node that serves the path responds with 400 and writes nothing.
             let probe = Call::new(Effect::None, Method::PUT, "/once/keys/probe");
             if let Err(error) = self.ask(&probe).await {
                 if error.problem().is_some_and(Problem::is_once_path_unsupported) {
@@ -120,9 +121,9 @@ impl Client {
         }
         let mut nodes = self.nodes_in_order();
         if !is_supported && nodes.len() > 1 {
-            // Start at a node that passes a health probe. The cluster may turn out to be too old
-            // for idempotency keys. If the write had gone to a hanging node, the client could then
-            // never find out whether it was applied.
+            // Start at a node that passes a health probe. If the cluster turns out to be too old
+            // for idempotency keys, the write cannot be retried safely. An attempt that had gone to
+            // a hanging node would then leave the outcome unknown.
             let chosen = self.find_healthy_node(nodes.clone(), left()).await;
             let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());
@@ -184,7 +185,8 @@ fn random_idempotency_key() -> String {
 }
 
 /// Converts the error of a cluster that does not support idempotency keys. An older node only
-/// reports that the path does not exist, which must not look like an absent key.
+/// responds with 404 for the unknown path. The caller must not mistake that response for "key not
+/// found".
 fn idempotency_unsupported_error(error: Error) -> Error {
     if error.is_temporary() || error.kind() == ErrorKind::Denied {
         return error;

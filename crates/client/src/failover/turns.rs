@@ -26,6 +26,7 @@ pub struct HedgedAttempts<'c> {
     in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<RawResponse>)>>,
     /// The time limit for all attempts together. Without hedging, it applies to each attempt.
     timeout: Duration,
+    /// When the first attempt was started. With hedging, `timeout` counts from this time.
     first_attempt_at: Option<Instant>,
     /// The delay before the next node is tried as well. `None` disables hedging.
     hedge_delay: Option<Duration>,
@@ -64,6 +65,8 @@ impl<'c> HedgedAttempts<'c> {
         ended
     }
 
+    /// Starts an attempt, and waits until any attempt finishes. Starts a further attempt each time
+    /// that `hedge_delay` passes without a result.
     async fn wait_for_next_result(&mut self, call: &Call) -> Option<(usize, Result<RawResponse>)> {
         loop {
             self.start_next_attempt(call);
@@ -81,6 +84,7 @@ impl<'c> HedgedAttempts<'c> {
         self.untried_nodes.clear();
     }
 
+    /// Sends `call` to the next untried node, unless no node or no time is left.
     fn start_next_attempt(&mut self, call: &Call) {
         let spent = self
             .first_attempt_at

@@ -37,8 +37,8 @@ pub struct ValuesPage {
     /// The newest index of the list that the responding node knows.
     #[serde(default)]
     pub delivered_index: u64,
-    /// Identifies this history of the list. Each restore starts a new history. `None` from nodes of
-    /// older versions.
+    /// An id of the list of values that changes each time that the cluster is restored. `None` from
+    /// nodes of older versions.
     pub history: Option<String>,
     /// The id of the request that appended the page's last value, for
     /// [`Values::after_request`](crate::Values::after_request).

@@ -19,7 +19,8 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
 /// The cluster format version that introduced idempotency keys for puts, deletes and transactions.
 const IDEMPOTENT_KEY_WRITES_FORMAT: u32 = 9;
 
-/// Indices that a restore has left without values.
+/// A range of indices in the list of values that a restore has left unused. Both ends are
+/// inclusive.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct SkippedIndices {
     pub(crate) first_index: u64,
@@ -54,14 +55,16 @@ pub struct Problem {
     /// The lowest index that the list of values still has. Only set if the request tried to read
     /// deleted values.
     pub(crate) oldest_index: Option<u64>,
-    /// The id of the list's history on the responding node. It changes with each restore.
+    /// An id of the list of values on the responding node. It changes each time that the cluster is
+    /// restored.
     pub(crate) history: Option<String>,
     /// If a restore has left the requested index without a value, the whole range of such indices.
     pub(crate) skipped: Option<SkippedIndices>,
-    /// Whether a restore has removed values that the reader had already read, according to the
-    /// request's cursor.
+    /// Whether a restore has removed values that the reader had already read. The node detects that
+    /// from the cursor in the request.
     replaced: bool,
-    /// Present if the cluster has stored this outcome under the request's idempotency key.
+    /// Present if the cluster has recorded this error for the request's idempotency key. Every
+    /// retry with that key gets the same error.
     pub(crate) repeated: Option<bool>,
     /// Present if a different write had already used the request's idempotency key.
     pub(crate) first: Option<FirstOutcome>,
@@ -71,6 +74,7 @@ pub struct Problem {
     error: Option<String>,
     /// Whether the request took effect: `applied`, `not_applied` or `unknown`.
     outcome: Option<String>,
+    /// The nodes that are missing, if the request failed for lack of a quorum.
     quorum: Quorum,
     /// Whether a 404 means an unknown route, rather than an absent key or lease. Older releases do
     /// not set this field.
@@ -115,6 +119,8 @@ impl Problem {
             || is_of_proxy
     }
 
+    /// Converts this error response from `node` into an `Error`. `is_for_leader` says whether only
+    /// the leader serves the request.
     pub(crate) fn into_error(self, node: &dyn Transport, is_for_leader: bool) -> Error {
         let status = self.http_status;
         let what = self.reason().or(status.canonical_reason()).unwrap_or("no reason given");
@@ -129,6 +135,8 @@ impl Problem {
         error
     }
 
+    /// Classifies this error response. `is_for_leader` says whether only the leader serves the
+    /// request.
     fn kind(&self, is_for_leader: bool) -> ErrorKind {
         if let Some((_, kind)) =
             ETCD_ERRORS.iter().find(|known| self.error.as_deref() == Some(known.0))
@@ -153,12 +161,14 @@ impl Problem {
         }
     }
 
+    /// Returns whether the failed request was applied, as far as this response shows.
     fn outcome(&self) -> Outcome {
         match (self.outcome.as_deref(), self.http_status.as_u16()) {
             (Some("applied"), 400..500) => Outcome::Applied,
             (Some("not_applied"), _) | (None, 400..500) => Outcome::NotApplied,
             (None, 503) if self.status.is_some() || self.reason().is_some() => Outcome::NotApplied,
-            // After a proxy's 503, as after a 504, it is unknown what the node behind it has done.
+            // A 503 or 504 from a proxy does not show whether the node behind the proxy has applied
+            // the request.
             _ => Outcome::Unknown,
         }
     }

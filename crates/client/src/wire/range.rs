@@ -13,6 +13,7 @@ use crate::{Entry, Error, Result};
 pub(crate) struct RangeRequest<'a> {
     pub(crate) prefix: &'a [u8],
     pub(crate) after: &'a [u8],
+    /// The maximum number of keys to return.
     pub(crate) limit: u64,
     /// The revision at which to read, or 0 for the newest.
     pub(crate) revision: u64,
@@ -38,13 +39,17 @@ impl RangeRequest<'_> {
     }
 }
 
+/// The fields of etcd's range response that the client uses.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct RangeResponse {
     pub(crate) kvs: Vec<KeyValue>,
+    /// Whether the range has more keys than `kvs` contains.
     pub(crate) more: bool,
 }
 
+/// A key in etcd's range response. `key` and `value` are in base64, and the numbers are decimal
+/// strings.
 #[derive(Deserialize)]
 pub(crate) struct KeyValue {
     key: Option<String>,

@@ -13,6 +13,7 @@ use crate::Entry;
 #[serde(try_from = "NameFields")]
 pub struct Name(pub Bytes);
 
+/// The JSON form of a `Name`: `name` for valid UTF-8, and otherwise `name_base64`.
 #[derive(Deserialize)]
 struct NameFields {
     name: Option<String>,
