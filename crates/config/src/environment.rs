@@ -61,7 +61,8 @@ pub(super) fn apply_variables(
         return config;
     }
     match merge_variables(&config, settings) {
-        // The round trip through serde drops these fields, so carry them over.
+        // `merge_variables` serializes and deserializes the configuration, which loses `machines`,
+        // `seeds` and `source`. Copy them from the original.
         Ok(merged) => {
             let Config { machines, seeds, source, .. } = config;
             Config { machines, seeds, source, ..merged }

@@ -109,7 +109,8 @@ pub(super) fn did_you_mean<'a>(
     let letters = word.chars().count();
     let limit = if letters < 4 { 1 } else { (letters / 3).max(2) };
     let edits = |candidate: &str| {
-        // A missing ending, such as a unit, counts as one mistake.
+        // If `word` is only the beginning of `candidate`, for example without the suffix `_ms`,
+        // count that as one edit.
         let is_prefix = letters > 2 && candidate.starts_with(word);
         if is_prefix { 1 } else { distance(word, candidate) }
     };

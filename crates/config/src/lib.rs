@@ -195,8 +195,8 @@ impl Config {
     }
 
     /// Returns whether a certificate for a machine's host name is enough to authenticate that
-    /// machine's nodes. Other software on the host often has such a certificate too. So this is
-    /// allowed only if callers have a separate CA or a separate port.
+    /// machine's nodes. Other software on the host often has such a certificate too, and must not
+    /// pass as a node. So the result is true only if callers have a separate CA or a separate port.
     #[must_use]
     pub fn knows_machines_by_host(&self) -> bool {
         let Tls { ca_file, client_ca_file, .. } = &self.tls;

@@ -196,6 +196,7 @@ impl Config {
 /// Validates machines one after another, and records the names, numbers, ids and ports that the
 /// earlier machines use.
 struct MachineChecker<'a> {
+    /// The text of the configuration file, for the locations in error messages.
     source: &'a SourceText,
     used_names: BTreeSet<&'a str>,
     /// The machine numbers in use, each with the name of its machine.
@@ -224,7 +225,8 @@ impl<'a> MachineChecker<'a> {
         self.errors.extend(message.map(|message| self.source.error(path, message)));
     }
 
-    /// Checks the machine's name and host. `is_a_node` says that a node already has that name.
+    /// Checks the machine's name and host. `is_a_node` is true if a node already has the machine's
+    /// name, which is an error.
     fn check_name(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
         let name = &machine.name;
         let is_taken = !self.used_names.insert(name) || is_a_node;

@@ -14,6 +14,7 @@ use super::schema::NodeConfig;
 pub struct Origin {
     path: PathBuf,
     env: Env,
+    /// The value of `--name`, if it was given.
     name_flag: Option<String>,
 }
 

@@ -18,8 +18,9 @@ pub(super) const DEFAULT_API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
 /// The default monitor ports of a machine's nodes, in the order of `ROLES`.
 const DEFAULT_MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
 
-/// Keeps node addresses unique when several machines share a host. On all but the lowest-numbered
-/// machine, a node's address has its default port plus this offset plus its id.
+/// An offset that keeps node addresses unique when several machines share a host. The
+/// lowest-numbered machine uses the default ports. On each other machine, the port in a node's
+/// address is the default port, plus this offset, plus the node's id.
 const SHARED_HOST_PORT_OFFSET: u16 = 100;
 
 /// The default port at which machines connect to each other.
@@ -73,9 +74,9 @@ impl MachineConfig {
         client
     }
 
-    /// The port on which the machine listens for other machines, or `None` if it has none. If its
-    /// nodes have separate ports, the machine opens this port only if the configuration sets
-    /// `peer_port`. That prepares the switch to shared ports.
+    /// The port on which the machine listens for other machines, or `None` if it has none. A
+    /// machine whose nodes have separate ports needs no such port. It still opens one if
+    /// `peer_port` is set, so that an operator can prepare a switch to shared ports.
     #[must_use]
     pub fn open_peer_port(&self) -> Option<u16> {
         self.peer_port.or((!self.has_node_ports()).then_some(DEFAULT_PEER_PORT))
@@ -164,8 +165,9 @@ impl Config {
         self.caller_endpoint(node, node.api_port)
     }
 
-    /// Returns the endpoint at which callers query the status of `node`. On a machine with shared
-    /// ports, this is not the monitor port, which may be closed to callers.
+    /// Returns the endpoint at which callers query the status of `node`. That is the node's monitor
+    /// port if the node has its own ports. A machine with shared ports serves the status beside the
+    /// API instead, because its monitor port may be closed to callers.
     #[must_use]
     pub fn state_entrance(&self, node: &NodeConfig) -> NodeEndpoint {
         self.caller_endpoint(node, node.monitor_port)
@@ -213,8 +215,9 @@ impl Config {
                 Some(NodeEndpoint::shared(machine.open_peer_port()?, role))
             })
         };
-        // Also try the offset ports of a shared host. When the first machine of a host is removed,
-        // the next machine keeps using those in its node addresses until it restarts.
+        // A machine that shares its host with a lower-numbered machine has offset ports in its node
+        // addresses. If the lower-numbered machine is removed, the offset ports stay in use until a
+        // restart. So try the offset ports too.
         find(&|machine| machine.api_ports_given_all_machines(&self.machines))
             .or_else(|| find(&MachineConfig::shared_host_ports))
     }

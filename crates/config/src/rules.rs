@@ -321,8 +321,9 @@ impl RuleChecker<'_> {
                 .saturating_add(MESSAGE_OVERHEAD_BYTES),
             "room for limits.request_bytes and limits.request_values",
         );
-        // A message's batch is one journal record, which must fit into one segment file. So the
-        // frame limit must not exceed the segment size.
+        // An acceptor writes the batch of commands in a message as one journal record, which must
+        // fit into one segment file. So the size limit of a message (`frame`) must not exceed the
+        // segment size.
         self.check_at_most(&frame, &segment);
         self.check_fits_frame(&setting!(config, proposer.batch_bytes_max), &frame);
         self.check_fits_frame(&setting!(config, acceptor.promise_page_bytes), &frame);

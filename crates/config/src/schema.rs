@@ -192,13 +192,14 @@ section! {
     Proposer {
         /// Maximum number of slots in flight. At the limit, new writes wait for the next batch.
         window_slots: u64 = 8, [1..=10_000], now;
-        /// The leader sends each proposal at once to a quorum of acceptors, and to the other
-        /// acceptors after this many milliseconds, so that those get several proposals together.
-        /// The delay is four times as long once the slot is chosen, and at most a heartbeat
-        /// interval. 0 sends to all acceptors at once.
+        /// Milliseconds by which the leader delays a proposal to the acceptors that it does not
+        /// need for a quorum. Those spare acceptors then get several proposals together. Once the
+        /// slot is chosen, the delay is four times as long, but at most a heartbeat interval. 0
+        /// sends to all acceptors at once.
         spare_delay_ms: u64 = 5, [0..=1_000], now;
-        /// Bytes that must be queued before a second slot opens while one is in flight. A third
-        /// slot needs twice as many, and so on. 1 opens each slot at once.
+        /// While one slot is in flight, the leader proposes a second slot only once this many bytes
+        /// of commands are queued. A third slot needs twice as many bytes, and so on. With 1, the
+        /// leader proposes each slot at once.
         batch_bytes_min: usize = 16_384, [1..=268_435_456], now;
         /// Maximum size of a batch, in bytes. A larger command gets a batch of its own.
         batch_bytes_max: usize = 1_048_576, [1_024..=268_435_456], now;
@@ -226,8 +227,8 @@ section! {
         /// Maximum number of bytes written with one `fdatasync`. Further requests wait for the next
         /// one.
         turn_bytes_max: usize = 4_194_304, [1_024..=268_435_456], now;
-        /// Milliseconds until an acceptor that came back with an empty directory votes again. 0
-        /// means never: then use `paxosd members replace`.
+        /// Milliseconds until an acceptor that has restarted with an empty directory votes again.
+        /// With 0, it does not vote until an operator runs `paxosd members replace`.
         replace_after_ms: u64 = 5_000, [0..=604_800_000], now;
         /// Whether `replace_after_ms` also applies to a directory on the root file system. Leave
         /// this off if the directory is a mounted volume, because a volume that fails to mount
@@ -243,7 +244,8 @@ section! {
         window_slots: u64 = 4_096, [1..=1_000_000], now;
         /// Milliseconds that a learner waits for a missing slot before it requests the slot.
         gap_ms: u64 = 20, [1..=60_000], now;
-        /// Milliseconds to wait for a missing slot before asking the leader to decide it.
+        /// Milliseconds that a learner waits for a missing slot before it asks the leader to get a
+        /// value chosen for that slot.
         fill_after_ms: u64 = 300, [1..=600_000], now;
         /// Slots between two checkpoints. Before format version 8, learners also compare their
         /// states at these slots.
@@ -266,12 +268,13 @@ section! {
     /// The size of the key-value store. The leader applies these settings to all learners through
     /// the log. A setting that the file omits keeps the cluster's current value.
     Keys {
-        /// Maximum size of keys, values and history together, in bytes of memory. A new cluster has
-        /// 2 GiB. A lower limit deletes no key.
+        /// Maximum size of the keys, their values and their history together, in bytes of memory. A
+        /// new cluster starts with a limit of 2 GiB. Lowering the limit deletes no key.
         #[serde(skip_serializing_if = "Option::is_none")]
         max_bytes: Option<u64> = None, [1_048_576..=1_099_511_627_776], now;
-        /// Minutes for which history is kept beyond the newest 100,000 revisions or 64 MiB, as far
-        /// as `max_bytes` allows. A new cluster has 15.
+        /// Minutes for which old versions of keys are kept, as far as `max_bytes` allows. This
+        /// limit applies only beyond the newest 100,000 revisions or 64 MiB. A new cluster starts
+        /// with 15 minutes.
         #[serde(skip_serializing_if = "Option::is_none")]
         history_minutes: Option<u64> = None, [0..=5_256_000], now;
     }
@@ -348,9 +351,11 @@ section! {
         request_bytes: usize = 8_388_608, [1..=268_435_456], now;
         /// Maximum number of values in one request. More get status 413.
         request_values: usize = 10_000, [1..=1_000_000], now;
-        /// After how many further values an `Idempotency-Key` is forgotten.
+        /// The cluster forgets an `Idempotency-Key` once this many further values have been
+        /// appended.
         idempotency_window: u64 = 1_000_000, [1..=1_000_000_000], never;
-        /// After how many further values an unused session is forgotten.
+        /// The cluster forgets a client session once this many values have been appended since the
+        /// session was last used. Sessions serve to detect repeated commands.
         session_window: u64 = 1_000_000, [1..=1_000_000_000], never;
         /// Maximum number of client sessions that learners remember in order to detect repeated
         /// commands. Above it, the session that has been unused for longest is forgotten.
@@ -374,9 +379,9 @@ section! {
         /// Whether `/prepare`, `/accept` and `/learn` are allowed. A caller who ignores Paxos's
         /// rule for choosing the value to propose can make the nodes disagree.
         protocol_calls: bool = false, [flag], now;
-        /// Whether callers may change which acceptors vote while no tokens are required. Anyone who
-        /// can reach a proposer may then do so. With tokens, the caller's permission to administer
-        /// decides instead.
+        /// Whether callers may change which acceptors vote, in a cluster that requires no tokens.
+        /// If set, anyone who can reach a proposer may do so. A cluster with tokens ignores this
+        /// setting, and checks the caller's admin permission instead.
         admin_calls: bool = false, [flag], now;
         /// The file with the tokens of callers. If no file is set, every caller may make every
         /// call.
@@ -448,8 +453,8 @@ section! {
     /// The archive that `paxosd archive run` writes.
     #[non_exhaustive]
     Backup {
-        /// `paxosd why` and an alert warn if the archive was last complete more than this many
-        /// seconds ago. 0 disables the warning.
+        /// `paxosd why` and an alert warn if the continuous backup (the archive) lags behind the
+        /// cluster by more than this many seconds. 0 disables the warning.
         max_age_s: u64 = 0, [0..=31_536_000], now;
     }
 }

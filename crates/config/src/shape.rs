@@ -44,6 +44,7 @@ pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
 
 /// Walks the YAML document, and collects an error for each invalid setting.
 struct ShapeChecker<'a> {
+    /// The text of the configuration file, for the locations in error messages.
     source: &'a SourceText,
     errors: Vec<ConfigError>,
 }
@@ -225,8 +226,8 @@ impl ShapeChecker<'_> {
             }
             (ValueKind::Flag, Value::Bool(_))
             | (ValueKind::Texts, Value::String(_))
-            // A number or a boolean is allowed where a string is expected. The typed second pass
-            // reads it as a string.
+            // A number or a boolean is allowed where a string is expected. When serde later builds
+            // the `Config`, it reads such a value as a string.
             | (ValueKind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_)) => Ok(()),
             (
                 ValueKind::Number { .. }
@@ -307,7 +308,8 @@ fn check_in_range(number: u64, kind: ValueKind) -> Result<(), String> {
     }
 }
 
-/// Describes the valid values of `key`, to follow "write" in an error message.
+/// Describes the valid values of the setting `key`. Error messages put the result after the word
+/// "write".
 fn describe_valid_values(key: &str, kind: ValueKind) -> String {
     match kind {
         ValueKind::Number { min, max } => {

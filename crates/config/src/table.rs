@@ -72,8 +72,8 @@ impl Config {
     }
 
     /// Like [`Config::digest`], but leaves `machines:` out of the digest. Use this if the
-    /// replicated log records the machines. Configuration files may then list outdated machines,
-    /// and so differ without being wrong.
+    /// replicated log records the machines. The `machines:` lists in the configuration files may
+    /// then be outdated, so a difference between them is not a mistake.
     #[doc(hidden)]
     #[must_use]
     pub fn settings_digest(&self) -> u64 {

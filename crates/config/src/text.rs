@@ -34,8 +34,8 @@ impl Encoding {
         }
     }
 
-    /// Guesses the encoding of `bytes` without a mark. This works if the text begins with an ASCII
-    /// character, which has a zero byte next to it in UTF-16.
+    /// Guesses the encoding of `bytes` that have no byte order mark. This works if the text begins
+    /// with an ASCII character, which has a zero byte next to it in UTF-16.
     #[must_use]
     pub const fn guessed(bytes: &[u8]) -> Self {
         match bytes {

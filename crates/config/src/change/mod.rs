@@ -136,7 +136,8 @@ impl Config {
         changes: &mut Changes<'_>,
     ) -> Self {
         let Self {
-            // `name` and `seeds` were checked when `new` was parsed and `new_me` was identified.
+            // `name` and `seeds` need no merging. They were already checked when the new file was
+            // parsed and this node was identified in it.
             name: _,
             seeds: _,
             data_dir,
@@ -304,8 +305,9 @@ impl Config {
             };
             if node.id == me.id && self.has_same_caller_port(new, me) {
                 // On a machine with shared ports, `api_port` only identifies the node, and nothing
-                // listens there. It can have changed only because a lower-numbered machine has left
-                // the host. Keep the old value, which the other nodes can still resolve.
+                // listens there. It is computed with an offset if a lower-numbered machine has the
+                // same host. So a change means only that such a machine was removed. Keep the old
+                // value, by which the other nodes can still reach this node.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
                 return changes.merge_node(&path, true, old_node, &node);
             }
