@@ -24,8 +24,9 @@ use crate::types::planted::{Bug, planted};
 /// backup.
 const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The archiver begins a new chain once the increments together exceed this multiple of the chain's
-/// full backup (its base). They must also exceed [`INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN`].
+/// Limits the length of a backup chain, which is a full backup (its base) followed by increments.
+/// The archiver begins a new chain once the increments together exceed this multiple of the base's
+/// size. They must also exceed [`INCREMENT_BYTES_BEFORE_NEW_CHAIN_MIN`].
 const INCREMENTS_TO_BASE_RATIO_MAX: u64 = 4;
 /// Increments of up to this total size never trigger a new full backup, however small the previous
 /// full backup is.
@@ -44,8 +45,8 @@ const BASE_RETRY_INTERVALS_MAX: u32 = 16;
 /// yet deleted the next slots when the archiver requests them.
 const TARGET_INCREMENT_BYTES: u64 = 4 << 20;
 
-/// The time between the first two requests for increments of a new chain. Each later period is at
-/// most twice the previous one.
+/// The time between the first two requests for increments after a new full backup has begun. Each
+/// later period is at most twice the previous one.
 const FIRST_ROUND_PERIOD: Duration = Duration::from_millis(250);
 
 /// Backs up one cluster continuously, as chains of a full backup (the *base*) and increments.
@@ -58,7 +59,8 @@ const FIRST_ROUND_PERIOD: Duration = Duration::from_millis(250);
 pub struct Archiver {
     /// The longest time between two requests for an increment.
     interval: Duration,
-    /// The size in bytes at which uploaded data is split into a further object.
+    /// The target size of one object in the bucket, in bytes. Larger uploads are split into several
+    /// objects.
     object_bytes: usize,
     /// The newest chain whose full backup (base) was stored and verified. It receives increments
     /// until `next_chain` replaces it.
@@ -78,16 +80,17 @@ pub struct Archiver {
 struct ChainWriter {
     /// The name of the chain's folder in the bucket.
     chain: String,
+    /// When the chain's full backup was requested.
     begun_at: Instant,
     /// The log position up to which the chain is stored. `None` once the chain cannot be continued.
     tip: Option<Tip>,
-    /// The chain has every write that was confirmed before this moment.
+    /// The backup chain contains every write that the cluster had confirmed before this moment.
     up_to_date_at: Instant,
     /// The sequence number of the last learner response that was stored in the chain, or
     /// [`BASE_RESPONSE_NUMBER`] if the chain has no increment yet.
     last_response_number: u64,
-    /// An increment that is uploaded except for its last object, with the values that `tip` and
-    /// `up_to_date_at` get once the bucket confirms that object.
+    /// An increment whose upload is complete except for its last object. The other two items become
+    /// `tip` and `up_to_date_at` once the bucket confirms that object.
     unconfirmed_increment: Option<(UncommittedUpload, Tip, Instant)>,
     /// The uncompressed size of the chain's full backup (its base), in bytes.
     base_size: u64,
@@ -112,7 +115,8 @@ pub struct Base<R> {
     pub head: Head,
     /// The unread rest of the learner's response.
     response: R,
-    /// The size in bytes at which the backup is split into a further object.
+    /// The target size of one object in the bucket, in bytes. A larger backup is split into several
+    /// objects.
     object_bytes: usize,
     /// Shared with the `ChainWriter`, to tell it which object ends the uploaded backup.
     last_base_object: Arc<OnceLock<ObjectId>>,
@@ -135,7 +139,7 @@ pub struct Round {
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Shortfall {
-    /// The archiver has no backup chain that has a verified full backup and still receives
+    /// No backup chain is usable. A usable chain has a verified full backup, and still receives
     /// increments.
     NoChain,
     /// The bucket has lost this object of the chain.
@@ -232,12 +236,12 @@ impl Archiver {
         wants
     }
 
-    /// Begins a new chain. `response` is a learner's response to the request for a full backup,
-    /// which was sent at `now`. The caller must store the returned `Base`, and then call
+    /// Begins a new backup chain. `response` is a learner's response to the request for a full
+    /// backup, which was sent at `now`. The caller must store the returned `Base`, and then call
     /// [`on_base`](Self::on_base).
     ///
     /// # Errors
-    /// When the response has no head.
+    /// When the header at the start of the response cannot be read.
     pub fn begin<R: Read>(
         &mut self,
         now: Instant,
@@ -319,8 +323,8 @@ impl Archiver {
 }
 
 impl ChainWriter {
-    /// Returns whether a new chain should begin, because this chain has ended, has stalled, or is
-    /// too old or too long.
+    /// Returns whether the archiver should begin a new chain with a new full backup. That is the
+    /// case if this chain has ended, has stalled, is too old, or has too many bytes of increments.
     fn needs_successor(&self, now: Instant, interval: Duration) -> bool {
         self.tip.is_none()
             || now.since(self.up_to_date_at) >= STALL_BEFORE_NEW_CHAIN_MIN.max(3 * interval)
@@ -346,9 +350,10 @@ impl ChainWriter {
         self.lost_object.get_or_insert(name);
     }
 
-    /// Fetches the next increment from the learners and stores it. Ends the chain if no learner can
-    /// continue it. If `should_report_age` is set, the request also tells the cluster how long ago
-    /// the chain was up to date. Set it only for a complete and verified chain.
+    /// Fetches the next increment from the learners and stores it. Ends the backup chain if no
+    /// learner has the slots that follow it. If `should_report_age` is set, the request also tells
+    /// the cluster how far the chain lags behind. Set that flag only if the chain's full backup is
+    /// stored and verified.
     fn add_increment(
         &mut self,
         now: Instant,
