@@ -57,10 +57,11 @@ const HEAD_PART: u8 = 1;
 const SNAPSHOT_PART: u8 = 2;
 const SLOTS_PART: u8 = 3;
 const END_PART: u8 = 4;
-/// A part with values from before the snapshot. Written from format version 7 on.
+/// A part with those values of the replicated list that were appended before the snapshot. Written
+/// from format version 7 on.
 const VALUES_PART: u8 = 5;
-/// A part with the highest revision in an archive. It follows the head of a backup that was
-/// extracted from that archive.
+/// A part with the highest key revision in an archive. Only a backup that was extracted from an
+/// archive has it, right after its first part.
 const HIGHEST_REVISION_PART: u8 = 6;
 /// A part with an [`archive::Head`]. It occurs only in archives, at the start of each full backup
 /// and each increment.
@@ -77,7 +78,7 @@ pub struct Contents {
     pub index: Index,
     /// The format version that the cluster had activated at that slot.
     pub format: FormatVersion,
-    /// The state hash.
+    /// The hash of the learner's state after the last slot.
     pub hash: u128,
 }
 
@@ -163,8 +164,8 @@ pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
     encode_entries_part(SLOTS_PART, entries)
 }
 
-/// Encodes a backup part with the list's values from slots before the snapshot. The other commands
-/// of those slots are left out.
+/// Encodes a backup part with the values that `entries` have appended to the list of values. It is
+/// for slots before the snapshot, so their other commands are left out.
 ///
 /// # Panics
 /// When a slot is longer than the limits of the configuration allow.
@@ -212,6 +213,7 @@ fn checksum(kind: u8, compressed: &[u8]) -> u32 {
 struct Part {
     /// The offset in the file at which the part begins, for error messages.
     offset: u64,
+    /// The kind of the part, such as `SNAPSHOT_PART`.
     kind: u8,
     payload: Bytes,
 }
@@ -225,13 +227,14 @@ pub struct Backup<R> {
     input: R,
     /// The number of bytes that were read so far.
     bytes_read: u64,
+    /// The backup's first part, which describes the state at its end.
     contents: Contents,
-    /// The state after all slots that were read so far.
+    /// The state machine, with all slots applied that were read so far.
     log: StateMachine,
-    /// Checks that the older values of the list, which the backup stores apart from the snapshot,
-    /// match the state in the snapshot.
+    /// The snapshot does not contain the list of values, which follows in separate parts. This
+    /// checks that those values match the snapshot.
     value_check: ListCheck,
-    /// Whether `values` has returned all the values from before the snapshot.
+    /// Whether `values` has returned all values that were appended to the list before the snapshot.
     has_read_values: bool,
     /// A part that was read ahead, and is not processed yet.
     peeked_part: Option<Part>,
@@ -298,14 +301,14 @@ impl<R: Read> Backup<R> {
         &self.contents
     }
 
-    /// Returns the state after all slots that were read so far. Directly after [`Backup::open`],
-    /// this is the state in the snapshot.
+    /// Returns the state machine, with all slots applied that were read so far. Directly after
+    /// [`Backup::open`], this is the state in the snapshot.
     pub const fn log(&self) -> &StateMachine {
         &self.log
     }
 
-    /// Reads the next entries with values from before the snapshot. Returns `None` after the last
-    /// of them.
+    /// Reads the next entries with values that were appended to the list before the snapshot.
+    /// Returns `None` after the last of them.
     ///
     /// # Errors
     /// When the backup is damaged or truncated.

@@ -168,15 +168,16 @@ pub fn load<S: Storage, R: Read>(
     {
         (store, _) = store.append(&[entry])?;
     }
-    // Store the epoch again. It must name the last slot and revision, which are known only now.
+    // Store the new cluster's first epoch again, now with the last restored slot and revision. They
+    // were not known when it was first stored.
     set_epoch_start(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
     let mut store = store.keep_epoch(epoch)?;
     store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
     Ok(backup.log().store().clone())
 }
 
-/// Returns the part of the new cluster's first epoch that follows from the backup; it has no
-/// members yet. Learners that restore the same backup with the same options compute the same epoch.
+/// Returns the new cluster's first epoch, still without members. It depends only on the backup and
+/// the options, so all learners that restore the same backup compute the same epoch.
 fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
     let Contents { epoch, slot, index, hash, .. } = contents;
     let mut digest = Hash64::default();
@@ -190,9 +191,10 @@ fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation
     Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, placeholder_ballot()))
 }
 
-/// Makes the restored `epoch` begin after the slot `last`. `jump` tells the first leader how far to
-/// raise the revision of the keys. It is stored in the epoch's ballot for `last`, which is
-/// otherwise unused.
+/// Makes the restored `epoch` begin after the slot `last`.
+///
+/// `jump` tells the first leader how far to raise the key revision, so that none is reused. It is
+/// encoded in the field `succession.ballot`, which a restored epoch does not otherwise use.
 fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
     let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
     succession.seal = last;

@@ -18,6 +18,7 @@ use crate::types::{AcceptorId, Ballot, Batch, Epoch, Index, Quorum, Slot, Tally}
 /// acceptor has discarded (trimmed), if they are still on disk.
 #[derive(Debug)]
 pub struct OldVotes {
+    /// The epoch whose votes are collected.
     epoch: Epoch,
     /// For each slot and ballot, the value and the acceptors that voted for it.
     slots: BTreeMap<Slot, BTreeMap<Ballot, (Batch, Tally)>>,
@@ -28,8 +29,9 @@ pub struct OldVotes {
 pub struct Recovered {
     /// The new entries. If indices are skipped, the first entry is the slot that skips them.
     pub entries: Vec<Entry>,
-    /// The last recovered slot, numbered as in the old cluster. Its number in the log can be one
-    /// higher, because skipping indices takes a slot.
+    /// The last recovered slot, numbered as in the old cluster. In the new log its number can be
+    /// one higher, because a command that skips indices of the list of values may be inserted
+    /// before it.
     pub last: Slot,
     /// How many of the new slots have fewer votes than a quorum.
     pub without_quorum: u64,

@@ -21,6 +21,7 @@ const EPOCH_MEMBERS_METADATA_KEY: &str = "members";
 pub struct Admitted {
     /// The admitted nodes. `None` if every node is admitted.
     nodes: Option<BTreeSet<NodeId>>,
+    /// Whether the configuration file lists every admitted node.
     are_all_in_configuration: bool,
 }
 
@@ -52,9 +53,11 @@ impl EpochMemberIds {
         all.filter(move |node| self.contains(*node))
     }
 
-    /// Returns whether `node` may take part in gossip. It may if the configuration file lists it,
-    /// or if it is a member of the epoch. It also may if it runs on the same host as a member that
-    /// the file does not list.
+    /// Returns whether `node` may take part in gossip. That is the case if:
+    ///
+    /// - the configuration file lists it,
+    /// - it is a voting member of the epoch, or
+    /// - it shares its machine with a voting member that the file does not list.
     pub(super) fn admits(self, table: &NodeTable, node: &Member) -> bool {
         let is_unlisted_member_on_host = |entry: &Entry| {
             !entry.configured

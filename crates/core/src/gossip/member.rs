@@ -90,7 +90,7 @@ pub struct Member {
     /// The address for other nodes and callers. They must be able to resolve it, so it must not be
     /// the name of a pod.
     pub address: Address,
-    /// The monitor port, if known.
+    /// The port on which the node serves monitoring requests, if known.
     pub monitor_port: Option<NonZeroU16>,
 }
 

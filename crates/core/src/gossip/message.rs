@@ -43,8 +43,8 @@ pub struct GossipMessage {
     /// The node that seems to be the leader, with its ballot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderHint>,
-    /// The number that identifies the sender's process on the links between nodes. The I/O layer
-    /// sets and checks it, to detect a duplicate process.
+    /// Identifies the sender's process; the same number is used on the connections between nodes.
+    /// The I/O layer sets and checks it, to detect two processes with the same node id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<u64>,
 }
@@ -54,7 +54,7 @@ pub struct GossipMessage {
 pub struct GossipReply {
     /// Always "ok".
     pub status: String,
-    /// How many records and digest lines of the request were new.
+    /// How many node records and version entries in the request were new to the receiver.
     pub updates: usize,
     /// How many nodes the receiver knows, including itself.
     pub node_count: usize,
@@ -122,7 +122,7 @@ pub struct DigestLine {
     pub incarnation: u64,
     /// The latest heartbeat of this incarnation.
     pub version: u64,
-    /// The latest metadata version of this incarnation.
+    /// The heartbeat counter at which the node last changed its metadata, in this incarnation.
     pub metadata_version: u64,
     /// Milliseconds since the sender last got news of this node.
     pub age_ms: u64,
@@ -151,7 +151,8 @@ pub struct LeaderHint {
 }
 
 impl LeaderHint {
-    /// The leader's id, unless the two fields contradict each other.
+    /// Returns the leader's id, or `None` if `leader_id` does not match the proposer in
+    /// `proposal_number`.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let fits = self.proposal_number <= NUMBER_MAX

@@ -77,6 +77,7 @@ pub fn incarnation_at(unix_ms: u64, random: u8) -> u64 {
 #[derive(Debug)]
 pub struct Gossip {
     config: GossipConfig,
+    /// All known nodes, including this one, with their addresses and heartbeats.
     table: NodeTable,
     /// The configured addresses through which this node finds the other nodes.
     seeds: BTreeSet<Address>,
@@ -94,8 +95,8 @@ pub struct Gossip {
     /// The start time of each exchange that has no reply yet. There is at most one for each
     /// address, so that requests do not pile up at a slow node.
     exchanges_in_flight: BTreeMap<Address, Instant>,
-    /// The reasons for which gossip about a node was refused, and which were reported already. Each
-    /// is reported only once.
+    /// The rejections of gossip that were already reported, as the node concerned and the reason.
+    /// Each is reported only once.
     reported_faults: BTreeSet<(NodeId, Fault)>,
     next_round_at: Instant,
     rng: ChaCha8Rng,
@@ -146,7 +147,7 @@ impl Gossip {
         })
     }
 
-    /// Handles one input at `now`, and appends what the host must do to `out`.
+    /// Handles one input at `now`, and appends the actions for the I/O layer to `out`.
     pub fn step(&mut self, now: Instant, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Asked { ticket, message } => {
@@ -217,7 +218,8 @@ impl Gossip {
         let configured: Vec<Member> = seeds.iter().filter_map(Seed::member).collect();
         for member in &configured {
             self.table.reconfigure(member, now);
-            // The earlier problem may be solved now, so report it again if it is not.
+            // Forget the errors that were reported about this node. The new configuration may have
+            // fixed them, and otherwise they should be reported again.
             self.reported_faults.retain(|(about, _)| *about != member.id);
         }
         let forgotten =
@@ -320,9 +322,9 @@ impl Gossip {
             }
         }
         if self.nodes_in_same_process.contains(&sender) {
-            // The sender runs in this process, and gossips for all its nodes. It may ask twice
-            // between two rounds of this node, so raise the heartbeat to let each request see a new
-            // one.
+            // The sender gossips on behalf of all nodes in this process, and collects their
+            // heartbeats. It may ask twice within one gossip round of this node, so increment the
+            // heartbeat for each request.
             self.table.increment_heartbeat();
         }
         let updates =
@@ -358,8 +360,9 @@ impl Gossip {
         if let Some(hint) = reply.leader {
             self.on_leader_hint(hint, out);
         }
-        // An exchange has at most two requests. Only the first reply has a digest (the versions
-        // that the other node knows), so a reply without one ends the exchange.
+        // An exchange has at most two requests. Only the reply to the first request lists the
+        // versions that the other node knows (the digest). A reply without that list ends the
+        // exchange.
         let Some(digest) = &reply.digest else { return };
         let delta = self.table.records_missing_from(digest, now, self.config.records_bytes_max);
         if !delta.is_empty() {
@@ -490,6 +493,7 @@ impl Gossip {
         }
     }
 
+    /// Sends `request` to the address `to`, and records that a reply is outstanding.
     fn start_exchange(
         &mut self,
         now: Instant,

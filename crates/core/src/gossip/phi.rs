@@ -1,6 +1,6 @@
-//! Estimates from a node's silence whether it is down (the phi accrual failure detector).
-//! It judges how unusual a silence is, compared with the earlier gaps between news (Hayashibara et
-//! al., 2004, with exponentially distributed gaps as in Cassandra).
+//! Estimates from a node's silence whether it is down (the phi accrual failure detector). It judges
+//! how unusual a silence is, compared with the earlier gaps between heartbeats (Hayashibara et al.,
+//! 2004, with exponentially distributed gaps as in Cassandra).
 
 use std::collections::VecDeque;
 use std::f64::consts::LOG10_E;

@@ -14,7 +14,8 @@ pub struct Ticket(pub u64);
 /// Inputs of gossip.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Input {
-    /// Another node has sent `POST /gossip`. The same step returns one `Reply` with this ticket.
+    /// Another node has sent `POST /gossip`. Gossip responds at once, with one `Effect::Reply` that
+    /// has the same ticket.
     Asked {
         /// Identifies the request.
         ticket: Ticket,

@@ -13,21 +13,23 @@ use super::config::{
 use super::member::{Address, Member};
 use super::message::NodeRecord;
 
-/// A metadata value, and the version at which its node wrote it.
+/// A metadata value that a node has published, with the node's heartbeat counter at the time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MetadataValue {
     pub(super) value: String,
     pub(super) version: u64,
 }
 
-/// A valid record of one node.
+/// What a gossip message says about one node, after validation.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
+    /// The node's id, role and address.
     pub(super) member: Member,
     /// Identifies the node's current run. It increases at each start of the node.
     pub(super) incarnation: u64,
     /// The node's heartbeat counter, which increases within one incarnation.
     pub(super) version: u64,
+    /// The key-value pairs that the node has published by gossip.
     pub(super) metadata: BTreeMap<String, MetadataValue>,
     /// How old the node's last heartbeat was when the record was sent.
     pub(super) age: Duration,

@@ -23,8 +23,8 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, NodeId};
 
 /// Normally one node gossips for its whole process. But on average once in this many rounds, each
-/// node sends its own requests anyway. Only its own request can show a node that an address leads
-/// to another cluster.
+/// node sends its own requests anyway. Otherwise it would never notice that a configured address
+/// belongs to another cluster.
 const ROUNDS_BETWEEN_OWN_REQUESTS: u32 = 120;
 
 /// Normally one node gossips for its whole process. While a heartbeat is late, each node sends its
@@ -81,8 +81,9 @@ impl Gossip {
         } else {
             Vec::new()
         };
-        // The nodes of this process take turns to contact the dead and unknown addresses, so that
-        // each node finds out if another cluster is there.
+        // Sometimes also contact an address that is dead or has never replied. Every node of this
+        // process does so now and then, so that each one notices if the address belongs to another
+        // cluster.
         if !is_calm && self.rng.random_range(0..=self.nodes_in_same_process.len()) == 0 {
             let lost = self
                 .live_and_unreachable_addresses()
@@ -129,7 +130,8 @@ impl Gossip {
         });
         let (mut remote, late): (Vec<_>, Vec<_>) =
             remote.into_iter().partition(|entry| self.has_recent_heartbeat(entry, now));
-        // Another process probably has as many nodes as this one, and one reply covers them all.
+        // Contact fewer than `fanout` remote nodes. One reply has the heartbeats of all nodes in
+        // the remote process, which probably has as many nodes as this process.
         remote.truncate(self.config.fanout.div_ceil(self.nodes_in_same_process.len() + 1));
         remote.extend(late.into_iter().choose(&mut self.rng));
         let remote: BTreeSet<_> =
@@ -137,9 +139,9 @@ impl Gossip {
         neighbours.into_iter().map(|entry| &entry.member.address).chain(remote).cloned().collect()
     }
 
-    /// Returns a sample of the nodes that will soon be suspected of being down, or `None` if there
-    /// are none. These nodes are contacted directly: they may be up, and only the node that gossips
-    /// for their process may be silent.
+    /// Returns the addresses of some nodes whose heartbeats are late, or `None` if there are none.
+    /// These nodes are contacted directly, before they are suspected of being down. They may be up,
+    /// and only the node that forwards their heartbeats may have failed.
     fn choose_targets_with_late_heartbeat(&mut self, now: Instant) -> Option<Vec<Address>> {
         let late = self.late_heartbeat_age()..self.config.suspect_after;
         let is_late = |entry: &&Entry| {
@@ -153,8 +155,8 @@ impl Gossip {
     }
 
     /// Returns the node that gossips for the whole process of `node`, and so has the newest
-    /// heartbeats of that process. Returns `node` itself if it names no such node, or if that node
-    /// seems less alive than `node`.
+    /// heartbeats of that process. Returns `node` itself if it has published no such node, or if
+    /// the published node is in a worse state (suspect or dead).
     fn speaker_of<'a>(&'a self, node: &'a Entry) -> &'a Entry {
         let id = || NodeId::new(node.metadata.get(SPEAKER_METADATA_KEY)?.value.parse().ok()?).ok();
         id().and_then(|id| self.table.get(id))

@@ -30,7 +30,7 @@ pub enum State {
     Dead,
 }
 
-/// The reason why information about a node was refused.
+/// Why gossip about a node was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// The information is not valid.
@@ -48,18 +48,22 @@ pub enum Fault {
 /// the other nodes pass them on.
 #[derive(Debug)]
 pub(super) struct Entry {
+    /// The node's id, role and address.
     pub(super) member: Member,
     /// Whether the configuration lists the node. This does not mean that it votes.
     pub(super) configured: bool,
     /// Whether a heartbeat of the node has ever arrived. Configured nodes are in the table even
     /// before that.
     pub(super) was_ever_heard: bool,
+    /// Whether the node seems to be alive, suspect or dead.
     pub(super) state: State,
     /// Identifies the node's current run. It increases at each start of the node.
     pub(super) incarnation: u64,
     /// The node's heartbeat counter, which increases within one incarnation.
     pub(super) version: u64,
+    /// The key-value pairs that the node has published by gossip.
     pub(super) metadata: BTreeMap<String, MetadataValue>,
+    /// Judges from the node's heartbeats whether it is down.
     detector: PhiAccrualDetector,
 }
 
@@ -116,8 +120,8 @@ impl Entry {
         }
     }
 
-    /// Returns the node's record for a receiver that already has the metadata through version
-    /// `above`. With `None`, the record has all metadata.
+    /// Returns the gossip record that describes this node to a receiver. It has only the metadata
+    /// that is newer than version `above`, or all metadata for `None`.
     fn to_node_record(&self, above: Option<u64>, age: Duration) -> NodeRecord {
         let news = || {
             let is_news =
@@ -151,6 +155,7 @@ fn millis(span: Duration) -> u64 {
 #[derive(Debug)]
 pub(super) struct NodeTable {
     me: NodeId,
+    /// The known nodes, including this one.
     entries: BTreeMap<NodeId, Entry>,
     /// The last known incarnation and version of each forgotten node, so that old gossip does not
     /// bring the node back.
@@ -303,8 +308,8 @@ impl NodeTable {
         events
     }
 
-    /// The known version of each node. It includes forgotten nodes, so that others do not send them
-    /// again.
+    /// Returns the gossip digest: the latest known version of each node. It includes removed
+    /// (forgotten) nodes, so that other nodes do not send their records again.
     pub(super) fn digest(&self, now: Instant, config: &GossipConfig) -> Digest {
         let forgotten = self.tombstones.iter().map(|(id, (incarnation, version))| {
             let age_ms = millis(config.forget_after);
@@ -377,14 +382,14 @@ impl NodeTable {
         let age = Duration::from_millis(line.age_ms);
         if let Some(known) = self.tombstones.get(&id) {
             if (line.incarnation, line.version) > *known && age < config.forget_after {
-                // The forgotten node is active again. Drop the tombstone, so that the next digest
-                // asks for the node's record.
+                // A node that was removed as dead is active again. Drop its tombstone, so that the
+                // next gossip exchange fetches its record.
                 self.tombstones.remove(&id);
             }
             return (false, Vec::new());
         }
-        // A digest line has no address, so it cannot introduce a node or a restarted node. The
-        // sender transmits the full record separately.
+        // A digest line has only version numbers and no address, so it cannot add a new or
+        // restarted node to the table. The sender transmits the full record separately.
         let Some(entry) = self.entries.get_mut(&id) else { return (false, Vec::new()) };
         if !entry.was_ever_heard
             || entry.incarnation != line.incarnation
@@ -416,8 +421,9 @@ impl NodeTable {
         if let Some(known) = self.tombstones.get(&id)
             && record.incarnation <= known.0
         {
-            // Our digest still listed this forgotten node, so the sender has left out a part of its
-            // record. Drop the tombstone, so that the next digest asks for the whole record.
+            // A node that was removed as dead is active again. Its record is incomplete, because
+            // this node had told the sender that it knows an earlier version. Drop the tombstone,
+            // so that the next exchange fetches the whole record.
             if (record.incarnation, record.version) > *known && record.age < config.forget_after {
                 self.tombstones.remove(&id);
             }

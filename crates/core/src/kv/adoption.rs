@@ -47,8 +47,11 @@ pub enum AdoptionError {
 /// [`Adoption::finish`] to get the store.
 #[derive(Debug)]
 pub struct Adoption {
+    /// The newest revision of the source store, at which the new store continues.
     revision: Revision,
+    /// The imported leases, with the keys that were attached to them so far.
     leases: Leases,
+    /// Builds the new store's keys and their history from the entries that were added so far.
     versions: versions::Restoring,
 }
 
@@ -113,8 +116,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Adds an old version of a key, which a later version has superseded. A `head.version` of 0
-    /// stands for a deletion.
+    /// Adds an old version of a key, one that is no longer current. A `head.version` of 0 stands
+    /// for a deletion.
     ///
     /// # Errors
     /// As [`Self::add`].
@@ -124,8 +127,8 @@ impl Adoption {
         self.versions.add(Entry::new(key.clone(), head, value)).ok_or(AdoptionError::Key(key))
     }
 
-    /// Returns the imported store, with the quota settings of the configuration in `named`. If
-    /// `named` has no size, the store gets the default size, or more if its keys need it.
+    /// Returns the imported store. `named` has the quota settings from the configuration file. If
+    /// it sets no size, the store gets the default size, or more if its keys need it.
     ///
     /// # Errors
     /// When the keys do not fit into the configured size.
@@ -144,8 +147,8 @@ impl Adoption {
 }
 
 impl Store {
-    /// Returns one version of each key from before the compacted revision, and then all changes in
-    /// order.
+    /// Returns every stored version of every key. First comes the version that each key had before
+    /// the compacted revision, and then all later changes in order.
     #[doc(hidden)]
     pub fn all_versions(&self) -> impl Iterator<Item = Entry> + use<> {
         self.versions.clone().into_entries()

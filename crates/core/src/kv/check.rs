@@ -133,7 +133,9 @@ impl Op {
 /// The keys that a list of operations may put or delete, whichever branches are taken.
 #[derive(Debug, Default)]
 struct PossibleWrites<'a> {
+    /// The keys that may be put.
     puts: BTreeSet<&'a [u8]>,
+    /// The ranges of keys that may be deleted.
     deletes: Vec<&'a KeyRange>,
 }
 

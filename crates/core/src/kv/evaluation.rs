@@ -18,6 +18,7 @@ use crate::types::Revision;
 
 /// The store at one revision, overlaid with the writes of one transaction.
 pub(super) struct Evaluation<'a> {
+    /// The store's keys and their history, which the evaluation only reads.
     versions: &'a Versions,
     /// The revision that the transaction reads. Its writes get the next revision.
     read_revision: Revision,
@@ -26,8 +27,8 @@ pub(super) struct Evaluation<'a> {
     /// The overlay: the keys that the transaction has written or deleted individually.
     overlay: BTreeMap<Key, Entry>,
     /// The ranges in which the transaction has deleted several keys. A range may have millions of
-    /// keys, so they are not entered into `overlay`. A checked transaction never puts a key in such
-    /// a range.
+    /// keys, so they are not entered into `overlay`. Validation ensures that the transaction puts
+    /// no key in such a range.
     deleted_ranges: Vec<KeyRange>,
     /// All changes, in the order in which they were made.
     changes: Vec<Entry>,

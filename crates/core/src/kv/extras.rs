@@ -34,8 +34,8 @@ pub struct Once {
     pub(crate) digest: u64,
 }
 
-/// The outcome of a transaction that appends list values, depends on the list, or has an
-/// idempotency key. It contains no keys or values.
+/// The outcome of a transaction that uses the list of values or has an idempotency key. It contains
+/// no keys or values.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Receipt {
@@ -94,8 +94,9 @@ impl Extras {
         self.appends() || self.last_index.is_some()
     }
 
-    /// Wraps `txn` with these extras into a request for the log. `txn` must be a transaction, which
-    /// may itself be wrapped in [`Request::Within`].
+    /// Wraps `txn` in a request that also carries these values to append, list condition and
+    /// idempotency key. `txn` must be a transaction, which may itself be wrapped in
+    /// [`Request::Within`].
     #[must_use]
     pub fn around(self, txn: Request) -> Request {
         Request::WithExtras(Box::new(self), Box::new(txn))
@@ -117,8 +118,8 @@ impl Request {
         }
     }
 
-    /// Returns a request that runs only one branch of this transaction. It has no conditions, list
-    /// values or idempotency key.
+    /// Returns a request that runs only one branch of this transaction. It has no conditions, no
+    /// values to append, and no idempotency key.
     #[doc(hidden)]
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "only transactions have branches")]

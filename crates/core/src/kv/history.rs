@@ -8,7 +8,7 @@ use super::Entry;
 use super::versions::to_u64;
 use crate::types::Revision;
 
-/// The memory that is counted for each change in addition to the versions that it keeps, in bytes.
+/// The bookkeeping overhead that the history's size counts for each change of a key, in bytes.
 pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 128;
 
 /// The changes of one revision.
@@ -28,6 +28,7 @@ pub(super) struct RevisionChanges {
 /// history after any compaction, without visiting the compacted revisions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
+    /// The revisions that are still in memory, oldest first.
     revisions: Vector<RevisionChanges>,
     /// Memory of all revisions that were ever added, in bytes.
     added_bytes: u64,
@@ -56,8 +57,8 @@ impl History {
 
     /// Returns a lower bound for the bytes that a revision with these changes adds to the history.
     pub(super) fn history_bytes_lower_bound(entries: &[Entry]) -> u64 {
-        // A deletion counts twice: the deleted version has the same key, so it is at least as
-        // large.
+        // Count each deletion twice: once for itself, and once for the deleted version that the
+        // history keeps. That version has the same key, so it is at least as large.
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
         deletions.map(|entry| 2 * to_u64(entry.bytes()) + CHANGE_OVERHEAD_BYTES).sum()
     }
@@ -94,8 +95,8 @@ impl History {
             .filter_map(|position| self.revisions.get(position))
     }
 
-    /// Returns the changed entries from the revision `first` on. The iterator drops each revision
-    /// once it has passed it.
+    /// Returns the changed entries from the revision `first` on. The iterator releases the memory
+    /// of each revision as it advances.
     pub(super) fn into_entries(self, first: Revision) -> impl Iterator<Item = Entry> {
         let revisions = self.revisions.into_iter().filter(move |changes| changes.revision >= first);
         revisions.flat_map(|it| it.entries.to_vec())

@@ -29,7 +29,8 @@ const EXTRA_LEASE_LIFETIME_US: u64 = 1_300_000;
 /// extended by that fraction.
 const CLOCK_DRIFT_DIVISOR: u64 = 1_000;
 
-/// If a grant or renewal takes longer than this, the holder is told a shorter time to live.
+/// A grant or renewal may take this long without affecting the TTL that is reported to the lease's
+/// holder. After a longer delay, a shorter TTL is reported.
 const RESPONSE_DELAY_ALLOWANCE: Duration = Duration::from_millis(300);
 
 /// A learner's proposal to advance the replicated clock by which leases expire. Of all ticks with
@@ -61,6 +62,7 @@ pub(super) enum LeaseDeadline {
 pub(super) struct Lease {
     /// The time to live, in seconds.
     pub(super) ttl: u64,
+    /// When the lease expires, or when its countdown will start.
     pub(super) deadline: LeaseDeadline,
 }
 
@@ -208,8 +210,8 @@ impl Leases {
     /// caller removes them.
     pub(super) fn tick(&mut self, tick: Tick) -> Vec<LeaseId> {
         if tick.after != self.ticks {
-            // Another tick got in first, so this tick's reading may be older than requests that
-            // have been applied since.
+            // Ignore this tick: another tick of the lease clock was applied since it was proposed.
+            // Its clock reading may be older than renewals that were applied in the meantime.
             return Vec::new();
         }
         // Readings of different clocks cannot be compared, so no time passes when the clock

@@ -14,10 +14,12 @@ const QUICK_REQUEST_VISITS_MAX: usize = 4096;
 /// itself.
 #[derive(Debug)]
 pub(crate) struct WorkBudget<'a> {
+    /// The store to which the requests would be applied.
     store: &'a Store,
     /// How many more keys and leases may be visited before the work counts as slow.
     visits_left: usize,
-    /// Whether the request was applied before. Its result is then rebuilt from the history.
+    /// Whether the estimate is for a repeated request. Such a request is not applied again, but its
+    /// result is rebuilt from the history.
     pub(crate) is_repeat: bool,
 }
 
@@ -80,13 +82,13 @@ impl WorkBudget<'_> {
     /// Subtracts one visit for each key in `keys`. `None` means that the work is slow.
     fn charge_range(&mut self, keys: &KeyRange, at: Option<Revision>) -> Option<()> {
         if let KeyRange::One(_) = keys {
-            // A single key costs no budget, because the size of a batch already limits their
-            // number.
+            // Single keys are not counted. A slot cannot name many of them, because its size is
+            // limited.
             return Some(());
         }
         if at.is_some() || self.is_repeat {
-            // A range at an old revision has no cheap estimate: it must step over every key that
-            // was created since.
+            // Treat a range read at an old revision as slow. It must step over every key that was
+            // created since, and there is no cheap estimate for that.
             return None;
         }
         self.store.entries(keys, None).ok()?.try_for_each(|_| self.charge_visit())

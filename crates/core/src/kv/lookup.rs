@@ -112,8 +112,8 @@ impl Store {
     pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
         let (pass, lookup) = lookup.split();
         self.lookup_result(match lookup {
-            // Nodes make these two lookups on their own behalf, so no caller's permissions are
-            // checked.
+            // A node makes these two lookups for its own use, and not for a caller. So no
+            // permissions are checked.
             Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
             Lookup::Users(known_digest, tokens) => {
                 Ok(LookupContent::Users(self.users.fetch(*known_digest, tokens)))
@@ -136,7 +136,8 @@ impl Store {
             Lookup::Hash(at) => {
                 self.checksum_of_keys_at(*at).map(|hash| LookupContent::Hash(hash.into()))
             }
-            // `split` has already removed one `WithPass` wrapper, and a second one is not allowed.
+            // The caller's proof of permissions was already removed by `split`. A second `WithPass`
+            // wrapper is not allowed.
             Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
     }

@@ -109,8 +109,8 @@ pub const LEASE_BYTES: u64 = 256;
 /// steps, plus one for each [`ADDED_BYTES_PER_FREEING_STEP`] that it adds. Two steps free at least
 /// 128 bytes, so freeing keeps up with the writes.
 const FREEING_STEPS_PER_REQUEST: u64 = 4;
-/// For each this many bytes that a request adds, it runs one extra step of the garbage collection
-/// that frees compacted versions.
+/// Each request also frees some compacted versions. It runs one extra step of that garbage
+/// collection for every this many bytes that it adds.
 const ADDED_BYTES_PER_FREEING_STEP: u64 = 32;
 
 /// The size limits of the store. They are set through the replicated log, because all learners must
@@ -166,16 +166,22 @@ pub struct LeaseStatus {
 /// and long reads can cheaply work on a clone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Store {
+    /// The current keys and their history.
     versions: Versions,
+    /// The leases with their keys, and the replicated clock by which they expire.
     leases: Leases,
+    /// The maximum size of the keys and of the history.
     limits: Limits,
-    /// `None` before format version 7. Once there is a quota, `limits` is derived from it.
+    /// The configured size and history retention of the store. `None` before format version 7. Once
+    /// there is a quota, `limits` is derived from it.
     quota: Option<Quota>,
+    /// The users, roles and logins for authentication.
     users: Users,
-    /// Whether the store began in format version 8 or later. See [`Store::cluster_id`].
+    /// Whether the cluster id derives from the first epoch, and not from the cluster's name. True
+    /// if the store began in format version 8 or later. See [`Store::cluster_id`].
     has_own_id: bool,
-    /// Whether this is a [copy for renewals](Store::for_renewals), which tracks leases but has no
-    /// keys.
+    /// Whether this store is only a temporary copy that tracks leases and has no keys. Such a copy
+    /// serves lease renewals while the real store is busy. See [`Store::for_renewals`].
     only_renews: bool,
 }
 
@@ -313,7 +319,8 @@ impl Store {
                 RequestResult::Done
             }
             Request::Skip(to) => self.skip_to(*to),
-            // The store is already above that revision, so a repeated import skips nothing more.
+            // The store is already above the requested revision. Do nothing, so that repeating the
+            // request does not skip revisions again.
             Request::Raise(above) if self.revision() > *above && !planted(Bug::RaiseAgain) => {
                 RequestResult::Done
             }
@@ -341,8 +348,8 @@ impl Store {
                 }
                 return self.apply_recording(request, recorded);
             }
-            // The state machine handles the extras (list values and idempotency key) itself, and
-            // passes only the inner transaction to the store.
+            // Only the state machine can append to the list of values and check idempotency keys.
+            // It unwraps such a request, and passes only the inner transaction to the store.
             Request::WithExtras(..) => return Err(Refusal::Malformed),
         };
         self.trim_history();

@@ -1,5 +1,5 @@
-//! Named values: values of the list that have a name in the key space, also called events (ADR
-//! 0072).
+//! Named values, also called events: values in the replicated list of values that have a name in
+//! the key space (ADR 0072).
 //!
 //! The name is part of the stored value: a zero byte, the name's length as a little-endian `u16`,
 //! the name, and then the JSON. No JSON text begins with a zero byte, so named and unnamed values

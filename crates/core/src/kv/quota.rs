@@ -12,8 +12,8 @@ use crate::types::planted::{Bug, planted};
 /// The maximum part of the quota that is reserved for the history, in bytes.
 const HISTORY_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
-/// The part of the quota that is reserved for the history is the quota divided by this number, up
-/// to [`HISTORY_RESERVE_BYTES_MAX`].
+/// The history is guaranteed `quota / HISTORY_RESERVE_DIVISOR` bytes, but at most
+/// [`HISTORY_RESERVE_BYTES_MAX`].
 const HISTORY_RESERVE_DIVISOR: u64 = 8;
 
 /// The store counts as full when fewer bytes than this are free, because the largest values no
@@ -140,9 +140,9 @@ impl Store {
         }
     }
 
-    /// Returns the first revision that is kept regardless of its age. The history from there on
-    /// fits into the space reserved for history, and has at most [`Limits::history_revisions`]
-    /// revisions.
+    /// Returns the first revision that is never compacted because of its age. The revisions from
+    /// there on fit into the part of the quota that is reserved for history, and number at most
+    /// [`Limits::history_revisions`].
     #[must_use]
     pub fn reserved_from(&self) -> Revision {
         let Limits { history_revisions, history_bytes, .. } = self.limits;

@@ -27,9 +27,9 @@ impl Store {
         self.only_renews
     }
 
-    /// Applies the effect of `request` on the leases and users of a copy for renewals. Only a
-    /// renewal gets a result. Every other request returns an error, even if it has changed the
-    /// copy.
+    /// Applies `request` to this copy of the store, which tracks only leases and users. Only a
+    /// lease renewal gets a result. Every other request returns an error, even if it has changed
+    /// the copy.
     pub(super) fn apply_to_renewal_copy(
         &mut self,
         request: &Request,
@@ -52,8 +52,8 @@ impl Store {
                     self.leases.remove(lease);
                 }
             }
-            // A grant may fail for lack of space, which depends on the keys, so the copy ignores
-            // grants.
+            // Ignore lease grants. A grant fails if the store is full, and this copy has no keys,
+            // so it cannot tell whether the grant succeeds.
             Request::Grant(_)
             | Request::Txn(_)
             | Request::LargeTxn(..)

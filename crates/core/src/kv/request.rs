@@ -28,9 +28,9 @@ pub enum Request {
     /// Raises the revision to at least this one, and discards all history. Only a restored cluster
     /// begins with this request.
     Skip(Revision),
-    /// Raises the store's revision far beyond this one, which an imported store had, so that no
-    /// revision is used twice. Does nothing if the store's revision is already higher. Needs format
-    /// version 7.
+    /// Raises the store's revision far beyond the given one, which is the last revision of an
+    /// imported store. So no revision is used twice. Does nothing if the store's revision is
+    /// already higher. Needs format version 7.
     Raise(Revision),
     /// Replaces the quota, unless it has changed meanwhile. The leader proposes this from format
     /// version 7 on.
@@ -59,8 +59,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether a gateway sends this request as part of its session. The other requests come from
-    /// learners, from the leader or from a restore.
+    /// Whether this request comes from a caller, so that a gateway submits it within a session. The
+    /// other requests come from learners, from the leader or from a restore.
     #[must_use]
     pub const fn has_session(&self) -> bool {
         if let Self::Users(edit) = self {

@@ -103,8 +103,8 @@ pub enum Refusal {
     /// The lease has keys that the caller may not write.
     #[error("the lease has keys outside of the caller's prefixes")]
     SharedLease,
-    /// The request does not prove the caller's current permissions: its pass is missing or was
-    /// revoked.
+    /// The proof that a node has checked the caller's permissions (the `Pass`) is missing, or is no
+    /// longer valid.
     #[error("the caller's rights have changed, or its node lacks `api.users`")]
     NotAdmitted,
     /// A user needs a name.
@@ -195,7 +195,8 @@ impl Refusal {
 }
 
 impl RequestResult {
-    /// Whether the result exceeds the default size limit. Only the result of a `LargeTxn` can.
+    /// Whether the result exceeds the default size limit. That is possible only for a `LargeTxn`,
+    /// which has its own limits.
     pub(crate) fn is_large(&self) -> bool {
         let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
         to_u64(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes

@@ -91,7 +91,8 @@ impl CopyAge {
     #[must_use]
     pub fn keeps_too_much(self, now: &Store) -> bool {
         let now = now.versions.freed_memory();
-        // If the store was reloaded from a snapshot, it shares nothing with the copy any more.
+        // If the live store was reloaded from a snapshot, it shares no memory with the scan's copy
+        // any more. The scan alone then keeps the whole copy alive.
         let is_replaced = now.loaded_at_revision != self.freed_when_copied.loaded_at_revision;
         self.copy_bytes > BYTES_RETAINED_BY_SCAN_MAX
             && (is_replaced
@@ -186,6 +187,7 @@ impl Scan {
         (self.keys_left > 0).then(|| self.take_part(bytes_max))
     }
 
+    /// Reads the next keys of the result, up to about `bytes_max` bytes.
     fn take_part(&mut self, bytes_max: usize) -> Vec<Entry> {
         let with_values = self.has_values();
         let mut part = Vec::new();

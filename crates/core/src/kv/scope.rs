@@ -140,8 +140,9 @@ impl Scope {
             Lookup::Range(range) => prefixes.check_read(&range.keys),
             Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => prefixes.check_txn(txn),
             Lookup::Lease(_) | Lookup::Size => Ok(()),
-            // Only a caller that may read all keys may list the leases. Anyone who knows the id of
-            // a lease without keys could use that lease.
+            // Only a caller that may read all keys may list the leases. Otherwise a restricted
+            // caller could learn the id of another caller's lease, and use that lease while it has
+            // no keys.
             Lookup::Leases | Lookup::Hash(_) if covers_all_keys(&prefixes.readable) => Ok(()),
             Lookup::Leases | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {
                 Err(OutOfScope::Everybody)
@@ -198,8 +199,9 @@ impl Scope {
         }
     }
 
-    /// Wraps `request` so that the learners check the leases that it uses, which is the second step
-    /// of [`Self::confine`]. A request that uses no lease is returned unchanged.
+    /// Wraps `request` so that the learners refuse it if it uses a lease with keys that the caller
+    /// may not write. This is the second step of [`Self::confine`]. A request that uses no lease is
+    /// returned unchanged.
     #[must_use]
     pub fn with_lease_check(&self, request: Request) -> Request {
         match self.0.as_ref().filter(|_| request.uses_lease(&|_| true)) {
@@ -308,7 +310,8 @@ fn as_prefix(range: &KeyRange) -> Option<&Bytes> {
 /// [`any_range_covers`] tests one range at a time, so it needs the unions.
 fn with_merged_ranges(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_by(|one, other| one.first().cmp(other.first()));
-    // Each union is a first key and an exclusive end, where `None` means unbounded.
+    // Merge the ranges into unions. Each union is a first key and an exclusive end, where `None`
+    // means unbounded.
     let mut unions: Vec<(Bytes, Option<Bytes>)> = Vec::new();
     for range in &ranges {
         let end = match range {

@@ -39,8 +39,8 @@ impl LookupBudget {
     fn charge_range(&mut self, store: &Store, range: &Range) -> Option<()> {
         let is_old = range.at.is_some_and(|at| at < store.revision());
         if is_old && !matches!(range.keys, KeyRange::One(_)) {
-            // A range at an old revision has no cheap estimate: it must step over every key that
-            // was created since.
+            // Treat a range read at an old revision as too slow. It must step over every key that
+            // was created since, and there is no cheap estimate for that.
             return None;
         }
         // A read of a compacted or future revision is refused at once, which is cheap.

@@ -24,8 +24,8 @@ pub(crate) enum Piece {
     Beginning(Beginning),
     /// The store's quota. Snapshots have this piece from format version 7 on.
     Quota(Quota),
-    /// Marks a store that has its own cluster id. This variant, `Users` and `Logins` exist from
-    /// format version 8 on.
+    /// Marks a store whose cluster id derives from the first epoch, and not from the cluster's
+    /// name. This variant, `Users` and `Logins` exist from format version 8 on.
     OwnId,
     Users(Arc<Table>),
     Logins(Vec<Login>),
@@ -38,14 +38,17 @@ pub(crate) enum Piece {
 /// The first piece of a snapshot, with the scalar fields of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Beginning {
+    /// The newest revision.
     pub(crate) revision: Revision,
     /// The first revision that can be read.
     pub(crate) compacted: Revision,
+    /// The size limits of the store.
     pub(crate) limits: Limits,
     /// The time of the replicated lease clock, in microseconds.
     pub(crate) time_us: u64,
     /// How many ticks of the lease clock have been accepted.
     pub(crate) ticks: u64,
+    /// The last accepted tick of the lease clock, with its clock reading.
     pub(crate) last_tick: Option<Tick>,
 }
 
@@ -66,7 +69,7 @@ pub(crate) struct LeaseState {
 /// An iterator over the pieces of a store. It owns a cheap clone of the store, so the original can
 /// change meanwhile.
 ///
-/// The exported `Learner` holds this type, and would lose its auto traits without these bounds.
+/// The bounds keep the auto traits of the public type `Learner`, which contains this type.
 pub(crate) struct Pieces(
     Box<dyn Iterator<Item = Piece> + Send + Sync + UnwindSafe + RefUnwindSafe>,
 );
@@ -93,6 +96,7 @@ impl Store {
         Pieces(Box::new(head.chain(leases).chain(entries)))
     }
 
+    /// Returns the first piece of a snapshot of this store, which has its scalar fields.
     pub(crate) fn beginning(&self) -> Beginning {
         let Self { versions, leases, limits, quota: _, users: _, has_own_id: _, only_renews: _ } =
             self;
@@ -146,12 +150,17 @@ fn lease_snapshot_state(id: LeaseId, lease: &Lease) -> LeaseState {
 /// each further piece in order, and then `finish`.
 #[derive(Debug)]
 pub(crate) struct Restoring {
+    /// The size limits of the store.
     limits: Limits,
+    /// The store's size quota, if the snapshot has had one so far.
     quota: Option<Quota>,
+    /// The users, roles and logins that were restored so far.
     users: Users,
     /// Whether the cluster id derives from the first epoch, and not from the cluster's name.
     has_own_id: bool,
+    /// The leases that were restored so far, with the lease clock.
     leases: Leases,
+    /// Rebuilds the keys and their history from the entries that were added so far.
     versions: versions::Restoring,
 }
 

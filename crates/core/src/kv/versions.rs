@@ -19,6 +19,7 @@ use crate::types::planted::{Bug, planted};
 /// snapshot may depend on whether that data is still there.
 #[derive(Debug, Clone)]
 pub(super) struct Versions {
+    /// The newest revision.
     revision: Revision,
     /// The first revision that can be read. Earlier revisions are compacted.
     compacted: Revision,
@@ -28,13 +29,14 @@ pub(super) struct Versions {
     superseded: OrdMap<(Key, Revision), Entry>,
     /// The changes of each revision, in order.
     changes: History,
-    /// How far [`Versions::free`] has got in freeing the oldest revision in `changes`. Each change
-    /// of that revision takes two steps.
+    /// The progress of [`Versions::free`]: how many steps of garbage collection it has run on the
+    /// oldest revision in `changes`. Each change of that revision takes two steps.
     freeing_steps_in_oldest_revision: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
     /// The wrapping sum of the digests of the entries in `newest`.
     digest_sum: u64,
+    /// How much memory of old versions was released since the store was loaded.
     freed_memory: FreedMemory,
 }
 
@@ -113,8 +115,8 @@ impl Versions {
     /// revision if there is none.
     pub(super) fn first_revision_within(&self, bytes: u64) -> Revision {
         let fits = |first| first >= self.revision || self.changes.bytes_from(first) <= bytes;
-        // Most writes push out one revision or none, so use an exponential search from the oldest
-        // revision, and then bisect.
+        // A write usually compacts at most one old revision, so the result is near the oldest
+        // revision. Search exponentially from there, and then bisect.
         let mut low = self.compacted;
         let mut high = self.compacted;
         let mut stride = 1;
@@ -188,8 +190,9 @@ impl Versions {
         if at >= self.revision {
             return Box::new(newest);
         }
-        // Merge the two maps key by key. If either side looked ahead for its next version at that
-        // revision, each page of a read could walk the whole rest of the range.
+        // Merge `newest` and `superseded` one key at a time. Filtering each map by revision first
+        // would be slow: the search for its next match could walk the whole rest of the range, for
+        // every page of a read.
         let mut older = self.keys_with_superseded_versions(keys).peekable();
         let mut newest = newest.peekable();
         let versions = iter::from_fn(move || {
@@ -214,9 +217,9 @@ impl Versions {
             .map(|changes| (changes.revision, &changes.entries))
     }
 
-    /// Returns one version of each key from before the compacted revision, and then all changes in
-    /// order. The iterator drops the parts of the maps that it has passed, so that the live store
-    /// no longer has to copy those parts when it writes.
+    /// Returns the version that each key had before the compacted revision, and then all later
+    /// changes in order. The maps are shared copy-on-write with the live store. The iterator
+    /// releases each part that it has passed, so that writes need not copy that part.
     pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
         let entries = move || {
             let compacted = self.compacted;
@@ -339,8 +342,9 @@ impl Versions {
     pub(super) fn has_unfreed(&self) -> bool {
         self.changes.oldest().is_some_and(|oldest| match oldest.revision.cmp(&self.compacted) {
             Ordering::Less => true,
-            // A watch may still begin at this revision, so its own changes stay, including
-            // deletions. Only the versions that they replaced can be freed.
+            // The oldest revision is the compacted one. A watch may still begin there, so its
+            // changes are kept, including deletions. Only the versions that those changes replaced
+            // can be freed.
             Ordering::Equal => self.freeing_steps_in_oldest_revision < oldest.entries.len(),
             Ordering::Greater => false,
         })
@@ -406,6 +410,7 @@ impl Versions {
 /// compacted revision, and then all changes in order.
 #[derive(Debug)]
 pub(super) struct Restoring {
+    /// The keys and the history that were rebuilt so far.
     versions: Versions,
     /// The newest revision of the snapshot.
     revision: Revision,
@@ -434,8 +439,8 @@ impl Restoring {
             self.changes.push(entry);
             return Some(());
         }
-        // A version from before the history must precede all changes, and be the only one of its
-        // key.
+        // This version is older than the compacted revision. Each key may have only one such
+        // version, and they must all come before the first change.
         let has_changes =
             !self.changes.is_empty() || self.next_revision_min > self.versions.compacted;
         (!has_changes && !entry.is_deletion() && self.versions.apply_to_newest(entry).is_none())

@@ -29,26 +29,29 @@ const JOURNAL_OVERFLOW_DIVISOR: u64 = 4;
 
 /// An acceptor that stores its promises and votes in a journal before it replies.
 ///
-/// The host (the daemon or the simulator) uses it in this order:
+/// The caller (the daemon or the simulator) uses it in this order:
 ///
 /// 1. [`Durable::open`] replays the journal.
 /// 2. [`Durable::turn`] handles all waiting requests with one sync, and returns their replies.
-/// 3. The host passes [`Durable::voter`] to the pre-vote responder, and only then sends the
+/// 3. The caller passes [`Durable::voter`] to the pre-vote responder, and only then sends the
 ///    replies. It continues with step 2.
 ///
-/// Between turns, the host may run the [`Durable::checks`], report each failure with
+/// Between turns, the caller may run the [`Durable::checks`], report each failure with
 /// [`Durable::on_damage`], and call [`Durable::repair`].
 ///
 /// The methods that write take `self` by value, so an acceptor cannot be used after a disk error.
 #[derive(Debug)]
 pub struct Durable<S> {
+    /// The acceptor's state in memory.
     acceptor: Acceptor,
+    /// The on-disk log of the acceptor's promises and votes.
     journal: Journal<S>,
     /// The damaged segments that [`Durable::repair`] has yet to replace.
     damaged_segments: BTreeSet<FileId>,
     /// Whether the disk was short of space at the last call of [`Durable::space`].
     is_short_of_space: bool,
-    /// The learners' requests for trimmed votes, which must be read back from the journal.
+    /// Pending requests of learners for votes that were already trimmed from memory. Those votes
+    /// must be read back from the journal.
     trimmed_vote_fetches: TrimmedVoteFetches,
 }
 
@@ -138,8 +141,9 @@ impl<S: Storage> Durable<S> {
         &self.acceptor
     }
 
-    /// Returns the state to pass to the pre-vote responder before the replies of [`Durable::turn`]
-    /// are sent. The journal is reported as full once it has `journal_bytes_max` bytes.
+    /// Returns the part of the acceptor's state that is needed to reply to pre-votes and
+    /// heartbeats. Pass it to the pre-vote responder before the replies of [`Durable::turn`] are
+    /// sent. The journal is reported as full once it has `journal_bytes_max` bytes.
     #[must_use]
     pub fn voter(&self, journal_bytes_max: u64) -> Voter {
         self.acceptor.voter(self.journal_bytes(), journal_bytes_max)

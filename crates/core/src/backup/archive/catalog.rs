@@ -157,11 +157,11 @@ impl Catalog {
         self.max_over_last_heads(|head| head.index)
     }
 
-    /// Returns the newest chain of `cluster` that has writes after `slot`, but whose full backup is
-    /// not complete.
+    /// Returns the newest backup chain of `cluster` that has writes after `slot`, although the
+    /// upload of its full backup has not finished.
     ///
-    /// The flag is `true` if all complete chains stopped long before the returned chain ends. That
-    /// is abnormal: while a new full backup is being uploaded, the previous chain keeps growing.
+    /// The returned `bool` is `true` if all finished chains ended long before this chain. That is
+    /// abnormal: while a new full backup is being uploaded, the previous chain should keep growing.
     #[must_use]
     pub fn incomplete_after(&self, cluster: u64, slot: Slot) -> Option<(&Chain, bool)> {
         let Span { chain, last, .. } =
@@ -195,8 +195,8 @@ impl Catalog {
         // latest state that any chain reaches, which the operator can restore instead.
         let mut damage = self.unreadable_end_error(cluster, &history, target);
         let mut furthest_intact = None::<Box<Head>>;
-        // A chain that the store refuses to send may be intact, and may cover the target. Reporting
-        // that as damage would make the operator give up data.
+        // If the object store denies access to a chain, report that and not damage. The chain may
+        // be intact and cover the target, and the operator should not give it up.
         let refusal = self
             .complete_spans(cluster)
             .filter(|it| it.is_access_denied)
@@ -252,10 +252,10 @@ impl Catalog {
             .map_or(ArchiveError::Empty, |error| ArchiveError::Broken(error, furthest_intact)))
     }
 
-    /// Copies two maxima of the whole archive into the rebuilt state `extract`: the highest
-    /// revision, and the last time at which a restore made the revisions jump ahead. With these, a
-    /// restored cluster continues above every revision that clients may have seen. `avoided` is
-    /// damage that the replay has worked around.
+    /// Prepares the rebuilt state `extract` so that a restored cluster reuses no revision that
+    /// clients may have seen. To that end, copies two maxima from the whole archive: the highest
+    /// revision, and the last time at which a restore skipped revisions. `avoided` is damage that
+    /// the replay has worked around.
     fn raise_to_archive_maximum<W>(
         &self,
         mut extract: Extract<W>,
@@ -291,9 +291,9 @@ impl Catalog {
         let best = |history: &Vec<ChainWithEnds<'_>>| {
             Some(chains_covering(history, target).ok()?.first()?.0.name.clone())
         };
-        // Diverging histories reuse the same revision numbers. So the operator may mean the
-        // revision of another history, even if the archive does not cover it there. Such a history
-        // makes the choice ambiguous too.
+        // After a rollback, the same revision number can occur in several diverging histories. The
+        // operator may mean any of them, even one for which the archive lacks that revision. So for
+        // a revision, every history counts as a candidate.
         let is_candidate =
             |best: &Option<String>| best.is_some() || matches!(target, Target::Revision(_));
         if all.iter().map(best).filter(is_candidate).collect::<BTreeSet<_>>().len() > 1 {
@@ -311,8 +311,8 @@ impl Catalog {
         Ok(all.into_iter().next().unwrap_or_default())
     }
 
-    /// Looks for a chain whose end is unreadable and may be newer than all chains in `history`, and
-    /// returns its error. If there is such a chain, the newest state of the archive is unknown.
+    /// Returns the error of a backup chain whose end is unreadable, if that chain may be newer than
+    /// all chains in `history`. The newest state of the archive is then unknown.
     fn unreadable_end_error(
         &self,
         cluster: Option<u64>,
@@ -359,18 +359,18 @@ fn chains_covering<'a>(
     let has_target = |(_, first, last): &&ChainWithEnds<'_>| match target {
         Target::Newest => last.tip.has_same_state(newest.tip),
         Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-        // While the cluster is idle, a chain gets no increments, so the time in `last` can be old.
-        // If the archive has the same state with a later time, for example in the next full backup,
-        // then nothing happened in between.
+        // An idle cluster produces no increments, so the chain's last time can be older than the
+        // target. The chain still covers the target if the archive has the same state at a later
+        // time, for example in the next full backup.
         Target::Time(at_ms) => {
             first.at_ms <= at_ms
                 && heads().any(|head| head.at_ms >= at_ms && head.tip.has_same_state(last.tip))
         }
     };
     let mut found: Vec<_> = known.iter().filter(has_target).collect();
-    // Prefer a chain that continues past the target revision. Appends to the list of values do not
-    // raise the revision, so a chain that ends at it may be missing some. Then prefer the newest
-    // full backup.
+    // Prefer a chain that continues past the target revision. A chain that ends at that revision
+    // may miss later appends to the list of values, which do not raise the revision. Among equal
+    // chains, prefer the newest full backup.
     found.sort_by_key(|(_, first, last)| {
         (target == Target::Revision(last.revision), Reverse(first.at_ms))
     });
@@ -441,6 +441,7 @@ impl Span {
         })
     }
 
+    /// Returns the chain with its first and last restorable state, or `None` if either is unknown.
     fn chain_with_ends(&self) -> Option<ChainWithEnds<'_>> {
         Some((&self.chain, self.first.as_ref()?, self.last.as_ref()?))
     }

@@ -55,8 +55,9 @@ impl Head {
             if is_idle { own.anchor } else { find_last_slot_with_commands(log, tip.slot)? };
         Ok(match (anchor, tip.anchor) {
             _ if planted(Bug::JoinOtherHistory) => true,
-            // Two diverging logs can end in an identical command from the leader, such as a raise
-            // of the format version. So compare the state hashes too, where possible.
+            // Compare the last slots with commands. Two diverged logs can still end in the same
+            // command if the leader generated it, such as a raise of the format version. So compare
+            // the state hashes too, where possible.
             (Some(anchor), Some(theirs)) => anchor == theirs && (!is_idle || own.hash == tip.hash),
             // The archive has commands in a slot in which this log has none, so the two have
             // diverged.
@@ -65,9 +66,9 @@ impl Head {
             // This log has no commands between its last deleted slot and `tip`. So its hash at
             // `tip` equals the hash after the last deleted slot.
             (None, _) => log.hash_at_cut()? == tip.hash,
-            // The archive does not know its last slot with commands, because the learner that
-            // supplied the data had already deleted that slot. There is nothing to compare our slot
-            // with. Only a learner that has deleted the slot too can verify `tip`, by its hash.
+            // This log has a slot with commands, but the archive has none to compare it with: the
+            // learner that supplied the archive had already deleted that slot. So report a
+            // mismatch. A learner that has deleted the slot too can verify `tip` by its hash.
             (Some(_), None) => false,
         })
     }

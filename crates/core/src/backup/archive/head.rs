@@ -17,8 +17,8 @@ use crate::backup::{ARCHIVE_HEAD_PART, encode_part};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{BatchDigest, Epoch, Index, Revision, Slot};
 
-/// A slot with commands, and the digest of its batch. It distinguishes logs that have diverged
-/// after a rollback: commands have random ids, so no diverged log has the same batch.
+/// A fingerprint of a log: a slot that has commands, and the digest of its batch. Commands have
+/// random ids, so a log that has diverged after a rollback has another digest in that slot.
 pub(super) type Anchor = (Slot, BatchDigest);
 
 /// The log position up to which a backup chain is stored. An archiver sends it to a learner, as
@@ -50,8 +50,8 @@ pub struct Head {
     pub revision: Revision,
     /// The learner's time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// When a restore last made the revisions of the keys jump far ahead, in milliseconds
-    /// since 1970. That happens when the restored cluster forms.
+    /// When a restore last skipped key revisions to avoid their reuse, in milliseconds since 1970.
+    /// The skip happens when the restored cluster forms.
     pub(super) jumped_ms: u64,
 }
 

@@ -57,8 +57,8 @@ fn have_diverged(
     if last.tip.hash == end.tip.hash || planted(Bug::MixHistories) {
         return Ok(false);
     }
-    // The shorter chain ends at a lower slot but at a later time. So the cluster was rolled back,
-    // even if it has not chosen a different command yet.
+    // The shorter chain ends at a lower slot but at a later time. So the cluster was rolled back to
+    // an earlier state, and the chains count as diverged even if no command differs yet.
     if end.at_ms > last.at_ms + CLOCK_SKEW_MS_MAX {
         return Ok(true);
     }
@@ -84,7 +84,8 @@ fn have_diverged(
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
         Some((slot, digest)) => match batch_digest_at(bucket, longer_chain, slot) {
             Err(error) if is_unreachable(&error) => Err(error),
-            // Damage is no evidence of a fork. A replay of the chain will report it.
+            // A damaged object does not prove that the chains have diverged. A replay of the chain
+            // will report the damage.
             found => Ok(found.ok().flatten().is_some_and(|found| found != digest)),
         },
         None => Ok(end.revision < first.revision || end.index < first.index),
@@ -103,8 +104,8 @@ fn batch_digest_at(
     let mut high = increments.len();
     let mut found = None;
     while low < high {
-        // Bias the binary search towards the first increments, because most chains end soon after
-        // the next chain begins.
+        // Bias the binary search towards the first increments. The wanted slot is the end of
+        // another chain, and most chains end soon after the next chain begins.
         let middle = low.midpoint(high).min(4 * low);
         let Some(&last) = increments.get(middle) else { break };
         let mut increment = ResponseDownload::new(bucket, &chain.name, last);

@@ -31,8 +31,8 @@ pub(super) struct Inventory {
     min_size_by_name: BTreeMap<String, u64>,
     /// How many checks have found no lost object. It determines when a full listing is due.
     passed_check_count: u64,
-    /// Successive checks take turns through the older objects. This is the index in
-    /// `min_size_by_name` at which the next check continues.
+    /// Each check lists only some of the older objects. This is the position in `min_size_by_name`
+    /// at which the next check continues.
     next_older_page_start: usize,
     /// When the last check for lost objects began.
     checked_at: Option<Instant>,
@@ -112,8 +112,9 @@ impl Inventory {
             self.update_sizes_and_find_missing_object(&sizes, 0, usize::MAX)
         {
             match bucket.get(&name) {
-                // The store has the object but does not list it. Report an error instead of a loss,
-                // because a new chain would have the same problem.
+                // The bucket returns the object, but omits it from listings. Report an error and
+                // not a lost object: a loss starts a new backup chain, which would have the same
+                // problem.
                 Ok(_) if !is_listed => {
                     return Err(io::Error::new(
                         ErrorKind::Unsupported,
@@ -123,9 +124,9 @@ impl Inventory {
                     ));
                 }
                 Err(error) if is_unreachable(&error) => return Err(error),
-                // The download has the full size, so the object is intact and the store's listing
-                // measures sizes differently. Ignore the recorded sizes, and check only that the
-                // other objects exist.
+                // The listing reported too small a size, but the download is complete. So the sizes
+                // in this bucket's listings are unreliable. Discard the recorded sizes, and check
+                // only that the other objects exist.
                 Ok(bytes)
                     if u64::try_from(bytes.len()).ok().as_ref()
                         >= self.min_size_by_name.get(&name) =>
@@ -149,8 +150,8 @@ impl Inventory {
         bucket: &impl Bucket,
     ) -> io::Result<bool> {
         let after = self.min_size_by_name.keys().take(first).next_back().map_or("", String::as_str);
-        // Request more than one page of names, because interrupted uploads leave unneeded objects
-        // between the needed ones.
+        // Ask for more names than there are objects to check. Interrupted uploads leave unneeded
+        // objects between the needed ones.
         let listed = bucket.list_part(chain, after, OBJECTS_PER_PAGE + OBJECTS_PER_PAGE / 9);
         self.needs_full_listing = listed.is_err();
         Ok(self

@@ -58,10 +58,9 @@ impl Catalog {
         changes
     }
 
-    /// Checks whether the cluster that `own` describes is only a restored copy of a cluster in this
+    /// Checks whether the cluster that `own` describes is a restored copy of a cluster in this
     /// archive. If so, returns the last archived state of the original. The copy must not write
-    /// into the archive: with two clusters in it, each restore would have to ask which one is
-    /// meant.
+    /// into the archive, or every later restore would have to choose between two clusters.
     #[doc(hidden)]
     #[must_use]
     pub fn original_of(&self, own: &Head) -> Option<&Head> {

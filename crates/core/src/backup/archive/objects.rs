@@ -16,8 +16,8 @@ use crate::paxos::log_file::Decoder;
 /// The usual limit for the size of an object.
 pub const OBJECT_BYTES: usize = 8 << 20;
 
-/// The learner responses in a chain are numbered. The full backup (the base) has this number, and
-/// the increments follow.
+/// The full backup and the increments of a chain are numbered in order. The full backup (the base)
+/// has this number.
 pub(super) const BASE_RESPONSE_NUMBER: u64 = 0;
 
 /// The position of an object in its chain, from which its name is formed.
@@ -60,9 +60,13 @@ impl ObjectId {
 /// through as objects to the bucket.
 pub(super) struct UploadingReader<'a, B, R> {
     bucket: &'a B,
+    /// The name of the backup chain, which is the folder of the objects.
     chain: &'a str,
+    /// The learner's byte stream.
     response: R,
+    /// The position in the chain of the next object to upload.
     next_object: ObjectId,
+    /// The bytes that were read but not uploaded yet.
     unstored_bytes: Vec<u8>,
     /// The size in bytes at which `unstored_bytes` are uploaded as an object.
     object_bytes: usize,
@@ -126,10 +130,12 @@ impl<B: Bucket, R: Read> Read for UploadingReader<'_, B, R> {
 /// `last`.
 pub(super) struct ResponseDownload<'a, B> {
     bucket: &'a B,
+    /// The name of the backup chain, which is the folder of the objects.
     chain: &'a str,
     /// The last object to download.
     last: ObjectId,
     fetched_object_count: u64,
+    /// The part of the last downloaded object that has not been read yet.
     unread_bytes: Bytes,
 }
 

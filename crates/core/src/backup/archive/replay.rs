@@ -21,7 +21,7 @@ use crate::types::{Batch, Command, Epoch, Revision};
 /// The state of a cluster at one moment, extracted from an archive.
 #[derive(Debug)]
 pub struct Extract<W> {
-    /// The state, without the values of the list.
+    /// The rebuilt state machine. The list of values is not in it, but in `values`.
     pub log: StateMachine,
     /// The time of the last replayed slot, or of the full backup if none was replayed, in
     /// milliseconds since 1970.
@@ -31,7 +31,8 @@ pub struct Extract<W> {
     pub values: W,
     /// The epoch of the cluster at that moment.
     pub epoch: Epoch,
-    /// Describes damage in the archive that did not prevent reaching the target.
+    /// Describes damage that was found in the archive, if the requested moment could be restored
+    /// despite it.
     pub avoided: Option<String>,
     /// The highest revision in the archive, above which a restored cluster must continue.
     pub(super) highest_revision_seen: Revision,
@@ -101,8 +102,8 @@ struct Replay<W> {
     extract: Extract<W>,
     /// The header of the last full backup or increment whose state hash was verified.
     last_verified: Head,
-    /// Once the target is passed: a copy of the state that continues to the end of the increment,
-    /// so that the increment's hash can be verified.
+    /// Each increment has a state hash only for its end. If the replay stops inside an increment,
+    /// this copy of the state continues to that end, so that the hash can still be verified.
     state_past_target: Option<StateMachine>,
 }
 
@@ -138,8 +139,9 @@ pub(super) fn replay<W: Write>(
         let has_revision = target == Target::Revision(replay.last_verified.revision);
         match replay.replay_increment(&mut download) {
             Ok(()) => {}
-            // The target revision was already reached. The unreadable increment could at most have
-            // added values to the list at that revision, so succeed and only report the damage.
+            // The replay has already reached the requested revision. The unreadable increment could
+            // only have appended to the list of values without raising the revision. So succeed,
+            // and just report the damage.
             Err(ReplayError::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {
@@ -307,6 +309,7 @@ fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
     Ok(Entry { delivered: delivered.map_err(io::Error::other)?, at_ms: entry.at_ms })
 }
 
+/// Fails unless the replayed state `log` has the hash that the archive recorded in `head`.
 fn verify_hash(log: &StateMachine, head: &Head) -> Result<(), ReplayError> {
     let is_same = (log.slot(), log.hash()) == (head.tip.slot, head.tip.hash);
     if is_same { Ok(()) } else { Err(ReplayError::HashMismatch) }

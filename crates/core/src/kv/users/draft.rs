@@ -14,10 +14,13 @@ pub(super) struct TableDraft<'a> {
     pub(super) table: &'a mut Table,
     /// The index of the table before the edit.
     pub(super) index: &'a mut UserIndex,
+    /// Whether authentication was enabled before the edit.
     was_enabled: bool,
-    /// The table's `last_number` before the edit.
+    /// The table's counter `last_number` before the edit, so that an undo can reset it.
     last_number_before_edit: u64,
+    /// The users that the edit has touched, as they were before it.
     original_users: EntriesBeforeEdit<User>,
+    /// The roles that the edit has touched, as they were before it.
     original_roles: EntriesBeforeEdit<Role>,
 }
 
@@ -70,8 +73,9 @@ impl<'a> TableDraft<'a> {
         self.original_roles.adjust_encoded_len(bytes, &self.table.roles, Role::encoded_len)
     }
 
-    /// Keeps the changes, and updates the index. Returns the old `generation` numbers of the users
-    /// that were deleted or got a new password. The caller must drop the logins with those numbers.
+    /// Keeps the changes, and updates the index. Returns the old `generation` number of each user
+    /// that was deleted or got a new password. Each login stores that number, and the caller must
+    /// drop the logins that have one of them.
     pub(super) fn commit(mut self) -> Vec<u64> {
         self.index.encoded_table_bytes = self.encoded_table_bytes();
         let mut ended = Vec::new();
@@ -94,7 +98,8 @@ impl<'a> TableDraft<'a> {
 }
 
 impl<T: Clone + PartialEq> EntriesBeforeEdit<T> {
-    /// Saves the entry `name` of `all` unless it is saved already, and passes `all` through.
+    /// Saves a copy of the entry `name` in `all` for an undo, unless one is saved already. Returns
+    /// `all`, for the caller to change.
     fn save_original<'m>(
         &mut self,
         name: &str,

@@ -167,9 +167,9 @@ impl TableDraft<'_> {
 
     fn set_auth_enabled(&mut self, is_enabled: bool) -> EditResult {
         if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
-            // While authentication is off, the users' open streams can access all keys. Invalidate
-            // the proof of permissions (the pass) that each stream carries, so that it ends when
-            // authentication is enabled again.
+            // While authentication is off, the users' open streams can access all keys, so they
+            // must end when it is enabled again. Each stream carries a proof of its user's
+            // permissions (a pass), so invalidate all those proofs.
             self.invalidate_passes_of_users(|_| true)?;
         }
         self.table.check_root_user()
@@ -187,6 +187,7 @@ impl TableDraft<'_> {
         Ok(self.users_for_edit(name).entry(name.to_owned()).or_insert(user))
     }
 
+    /// Adds a user together with a role that only this user has.
     fn add_user_with_dedicated_role(
         &mut self,
         name: &str,
@@ -277,9 +278,9 @@ impl TableDraft<'_> {
         }
         let role = self.role_mut(name)?;
         role.widen(permission.clone());
-        // `widen` only adds permissions. If the role now allows more on this range than requested,
-        // the edit is a restriction. Requests that were authorized under the old permissions must
-        // then be refused.
+        // If the role still allows more on this range than requested, the edit takes a permission
+        // away, which `widen` cannot do. So replace the permission, and invalidate the requests
+        // that were authorized under the old one.
         let is_wider = |existing: &&mut Permission| {
             existing.keys == permission.keys && **existing != *permission
         };

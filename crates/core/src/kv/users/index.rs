@@ -10,6 +10,7 @@ use super::{Credential, Table, TokenHash, User};
 pub(super) struct UserIndex {
     /// The length of the encoded table, in bytes.
     pub(super) encoded_table_bytes: usize,
+    /// The token hashes, certificate names, and `pass` and `generation` numbers of all users.
     identifiers: OrdSet<Identifier>,
 }
 
@@ -35,12 +36,14 @@ impl UserIndex {
         Self { encoded_table_bytes: table.encoded_len(), identifiers }
     }
 
-    /// Whether `pass`, the number that a request carries, is still that of some user.
+    /// Whether some user still has this `pass`. A request carries that number as proof that its
+    /// user's permissions were checked.
     pub(super) fn has_pass(&self, pass: u64) -> bool {
         self.identifiers.contains(&Identifier::Pass(pass))
     }
 
-    /// Whether `generation`, the number that a login stores, is still that of some user.
+    /// Whether some user still has this `generation`. That number identifies a user together with
+    /// its current password, and each login stores it.
     pub(super) fn has_generation(&self, generation: u64) -> bool {
         self.identifiers.contains(&Identifier::Generation(generation))
     }

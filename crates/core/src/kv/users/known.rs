@@ -18,9 +18,9 @@ const CACHED_LOGINS_MAX: usize = 100_000;
 /// allowed message size.
 const LOGINS_PROLONGED_PER_COMMAND_MAX: usize = 1024;
 
-/// The upper limit for the margin by which a login outlasts its idle timeout, in milliseconds. A
-/// login in use is prolonged at least this often, so a flood of new logins evicts idle logins
-/// first.
+/// A login stays valid a little longer than its idle timeout, so that not every use must be written
+/// to the log. This is the upper limit for that margin, in milliseconds. A login in use is
+/// prolonged at least this often, so a flood of new logins evicts idle logins first.
 const LIFETIME_MARGIN_MS_MAX: u64 = 30_000;
 
 /// How long a login lasts.
@@ -37,6 +37,7 @@ pub struct Lifetime {
 pub struct KnownLogins {
     /// The lifetime of logins, from the node's configuration.
     pub lifetime: Lifetime,
+    /// The cached logins, by the hash of their token.
     logins: BTreeMap<TokenHash, Login>,
     /// The tokens whose logins were used, and wait to be prolonged through the log.
     tokens_to_prolong: BTreeSet<TokenHash>,

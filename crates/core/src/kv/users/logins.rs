@@ -38,8 +38,8 @@ impl Login {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Logins {
     by_token: OrdMap<TokenHash, Login>,
-    /// The logins of each user, keyed by `User::generation`, in the order in which they were added
-    /// or prolonged.
+    /// The logins of each user, in the order in which they were added or prolonged. The key is
+    /// `User::generation`, which identifies a user together with its current password.
     by_generation: OrdMap<u64, Vector<Login>>,
 }
 

@@ -43,11 +43,14 @@ const LOGINS_PER_PIECE_MAX: usize = 4096;
 /// The user table with its index, and the current logins.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Users {
+    /// The users and their roles.
     table: Arc<Table>,
+    /// Finds out quickly whether a token or other identifier belongs to a user in `table`.
     index: UserIndex,
     /// The digest of the table. It is computed lazily, so that replaying the log does not hash the
     /// table after each edit.
     digest: Arc<OnceLock<u64>>,
+    /// The tokens that users have received by logging in with a password.
     logins: Logins,
 }
 
@@ -96,7 +99,8 @@ impl Users {
     /// Applies an edit of the user table or the logins. A refused edit changes nothing.
     pub(super) fn apply(&mut self, edit: &Edit) -> Result<(), Refusal> {
         if let Edit::LogIn { login, now_ms } = edit {
-            // The password may have changed while the node checked it.
+            // Refuse the login if the user was deleted or got a new password after the node had
+            // checked the password.
             if !self.index.has_generation(login.generation) {
                 return Err(Refusal::WrongPassword);
             }

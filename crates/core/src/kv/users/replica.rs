@@ -22,12 +22,13 @@ pub struct Fetched {
     pub logins: Vec<Login>,
 }
 
-/// The newest table that a node has fetched, with its digest. A node starts without one.
+/// A node's copy of the user table: the newest one that it has fetched from a learner, with its
+/// digest. A node starts without one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replica(Option<(u64, Arc<Table>)>);
 
 impl Replica {
-    /// The table, once the node has one.
+    /// Returns the user table, or `None` if the node has not fetched one yet.
     #[must_use]
     pub fn table(&self) -> Option<&Table> {
         self.0.as_ref().map(|(_, table)| &**table)
@@ -40,9 +41,10 @@ impl Replica {
         self.table().map_or(planted(Bug::NoTableIsOpen), |table| !table.is_enabled)
     }
 
-    /// Returns the proof of permissions for requests of the node itself, or of a caller from the
-    /// token file. Older binaries cannot read such a proof. So this is `None` until the user table
-    /// has been changed once, which shows that the cluster has format version 8.
+    /// Returns the proof of permissions for requests that belong to no user: those of the node
+    /// itself, and of callers that a static token file authenticates. Older binaries cannot read
+    /// such a proof. So this is `None` until the user table has been changed once, which shows that
+    /// the cluster has format version 8.
     #[must_use]
     pub fn file_pass(&self) -> Option<Pass> {
         self.table().is_some_and(Table::is_used).then_some(Pass::File)
@@ -79,7 +81,8 @@ pub enum Setback {
     NotAdmitted,
 }
 
-/// Counts the refusals of one request, to limit how often the node refreshes its table and retries.
+/// Counts how often one request was refused for lack of permission. This limits how often the node
+/// refreshes its copy of the user table and retries.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Attempts(u32);
 

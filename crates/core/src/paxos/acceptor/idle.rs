@@ -1,7 +1,8 @@
 //! A fast path for `HighestVote`, the request with which a learner begins a linearizable read.
 //!
-//! The host takes an [`IdleAcceptor`] after each sync. While no other request waits, the acceptor
-//! would reply from exactly that state. So the host can reply without waking the journal's thread.
+//! The I/O layer copies the acceptor's state into an [`IdleAcceptor`] after each journal sync.
+//! While no other request waits, the acceptor would reply from exactly that state. So the I/O layer
+//! can reply from the copy, without waking the journal's thread.
 
 use super::{Acceptor, Reply, Request, Standing};
 use crate::paxos::message::ToAcceptor;
@@ -14,6 +15,7 @@ use crate::types::{EpochId, Slot};
 pub struct IdleAcceptor {
     /// The epoch in which the acceptor votes, if any.
     voting_epoch: Option<EpochId>,
+    /// The highest slot that the acceptor has voted in or trimmed.
     highest_vote: Slot,
 }
 
@@ -30,8 +32,8 @@ impl IdleAcceptor {
         Self { voting_epoch, highest_vote: acceptor.highest_vote() }
     }
 
-    /// Returns the reply to `request`, which is valid in the epoch of the request. Returns `None`
-    /// if the acceptor itself must handle the request.
+    /// Returns the reply to `request` from the copied state. The reply belongs to the epoch of the
+    /// request. Returns `None` if the acceptor itself must handle the request.
     #[must_use]
     pub fn answer(&self, request: &Request) -> Option<Reply> {
         let ToAcceptor::HighestVote { nonce } = request.message else { return None };

@@ -90,8 +90,8 @@ impl Acceptor {
         epoch: Option<EpochId>,
     ) -> Reply {
         let Some(membership) = &self.membership else {
-            // This acceptor has joined no epoch. If the sender is past the first epoch, a
-            // membership change may have added this acceptor without its knowing, so ask for that
+            // This acceptor has joined no epoch yet. If the sender is in the second or a later
+            // epoch, a membership change may have added this acceptor. So ask the sender for that
             // epoch.
             let is_later = epoch.is_some_and(|epoch| epoch.number > 1);
             return if is_later { Reply::AskEpoch } else { Reply::OtherEpoch };
@@ -99,8 +99,9 @@ impl Acceptor {
         match membership.relation(epoch) {
             Relation::Older => Reply::Begun(membership.epoch().clone()),
             Relation::Newer => Reply::AskEpoch,
-            // This acceptor runs on an old copy of its directory. Send its identity, which tells
-            // the leader whether it asks to be readmitted. Once for each node is enough.
+            // This acceptor's data directory is an outdated copy, so it does not vote. Reply with
+            // its identity, from which the leader learns whether to readmit it. Each node needs
+            // that only once.
             Relation::Same
                 if self
                     .nodes_told_of_old_copy
@@ -138,8 +139,8 @@ impl Acceptor {
     /// Joins `epoch` as the first epoch of a new cluster, unless the acceptor has already joined
     /// one.
     pub(super) fn on_form(&mut self, epoch: &Epoch) -> Pending<Reply> {
-        // A quarantined journal shows that the cluster is not new, so the acceptor must not help to
-        // form one.
+        // An acceptor with a damaged, quarantined journal has belonged to a cluster before. So it
+        // must not help to form a new cluster.
         if epoch.cluster != self.config.cluster
             || !self.is_listed_with_own_storage_in(epoch)
             || self.has_lost_votes

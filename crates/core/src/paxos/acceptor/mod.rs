@@ -92,7 +92,7 @@ pub enum Reply {
     Vote {
         /// The vote.
         vote: Vote,
-        /// The only learner that counts the vote. If absent, all learners count.
+        /// The only learner to which the vote is sent. If absent, it is sent to all learners.
         learner: Option<LearnerId>,
     },
     /// Refuses a prepare request. If `slot` is set, refuses an accept request.
@@ -153,20 +153,21 @@ pub struct Acceptor {
     /// Whether the joined epoch has begun. The first epoch begins only once all its acceptors have
     /// joined it.
     is_epoch_in_force: bool,
-    /// An epoch that the acceptor was offered but did not join, usually because the epoch names
-    /// another directory for it.
+    /// An epoch that the acceptor was told of but could not join. Usually that epoch lists the
+    /// acceptor with another data directory.
     excluded_from_epoch: Option<EpochId>,
-    /// `Some` while the acceptor runs on an old copy of its directory. Holds the nodes that have
-    /// already been informed of that.
+    /// `Some` once the acceptor has found that its data directory is an outdated copy, so that it
+    /// must not vote. The set has the nodes to which it has already reported that.
     nodes_told_of_old_copy: Option<BTreeSet<NodeId>>,
     /// The highest ballot that was promised or voted for. One promise covers all slots.
     promised: Option<Ballot>,
     /// The latest vote in each slot above `trimmed_through`.
     votes: BTreeMap<Slot, Accepted>,
-    /// For each slot in which a manual proposal (`POST /accept`) has overwritten a vote for a
-    /// leader, the ballot of that leader. A new leader needs the ballot to tell whether an earlier
-    /// proposal to end the epoch can still be chosen.
+    /// Remembers votes for a leader that a manual proposal (`POST /accept`) has overwritten: for
+    /// each such slot, the leader's ballot. A new leader needs that ballot to tell whether an
+    /// earlier proposal to end the epoch can still be chosen.
     replaced_leader_ballots: BTreeMap<Slot, Ballot>,
+    /// The highest slot that the acceptor has ever voted in, even if that vote is trimmed.
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
     trimmed_through: Slot,
@@ -176,7 +177,8 @@ pub struct Acceptor {
     format: FormatVersion,
     /// Whether the journal is so long that trimming can free whole segments.
     is_journal_long: bool,
-    /// Whether a damaged journal was quarantined, and the acceptor has not joined an epoch since.
+    /// Whether the acceptor may have forgotten votes: its journal was damaged and quarantined, and
+    /// it has not joined an epoch since.
     has_lost_votes: bool,
 }
 
@@ -205,13 +207,15 @@ impl Acceptor {
         }
     }
 
-    /// Changes the size of pages and the accept window. Earlier promises and votes do not depend on
-    /// them, so this is safe at any time.
+    /// Changes the maximum size of one page of votes in a reply, and how many slots ahead the
+    /// acceptor accepts. Earlier promises and votes do not depend on these limits, so this is safe
+    /// at any time.
     pub(super) fn set_limits(&mut self, page_bytes: usize, accept_window_slots: u64) {
         self.config.page_bytes = page_bytes;
         self.config.accept_window_slots = accept_window_slots;
     }
 
+    /// Returns the maximum bytes of accepted values in one page of a reply.
     pub(super) const fn page_bytes(&self) -> usize {
         self.config.page_bytes
     }
@@ -264,8 +268,9 @@ impl Acceptor {
         self.membership.as_ref().map(Membership::id)
     }
 
-    /// Returns the state that the pre-vote responder needs after each journal sync. `journal_bytes`
-    /// is the size of the journal, and `journal_bytes_max` its limit.
+    /// Returns the part of the acceptor's state that is needed to reply to pre-votes and
+    /// heartbeats. Call this after each journal sync. `journal_bytes` is the size of the journal,
+    /// and `journal_bytes_max` its limit.
     #[must_use]
     pub(super) fn voter(&self, journal_bytes: u64, journal_bytes_max: u64) -> Voter {
         let full = journal_bytes >= journal_bytes_max;
@@ -326,9 +331,9 @@ impl Acceptor {
             }
             ToAcceptor::Form { epoch } => self.on_form(epoch),
             ToAcceptor::Begun { epoch } => self.on_epoch_begun(epoch),
-            // Do not ask for the sender's epoch here. The sender would follow its reply with
-            // another `Remembered` message, so an acceptor that cannot join that epoch would loop
-            // forever.
+            // Unlike for other messages, do not ask the sender for its epoch. The sender would
+            // reply and then repeat `Remembered`. If this acceptor cannot join that epoch, the
+            // exchange would never end.
             ToAcceptor::Remembered { .. } if !self.is_voter_in(request.epoch) => {
                 Pending::in_order(Reply::OtherEpoch)
             }
@@ -364,8 +369,9 @@ impl Acceptor {
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
                 if *format > self.format {
-                    // A reply can wait for only one journal record. This one stores the new format
-                    // version, so trimming waits for the learner's next report.
+                    // The learner reports a newer format version, which must be written to the
+                    // journal. Each request can write only one record, so trimming waits for the
+                    // learner's next report.
                     self.format = *format;
                     let record = Record::Format { version: self.format };
                     return Pending::after(record, Reply::Noted { trimmed: None });
@@ -408,8 +414,9 @@ impl Acceptor {
             }
             Record::Vote { epoch, ballot, slot, batch } => {
                 self.raise_promise(self.promised.map_or(ballot, |promised| promised.max(ballot)));
-                // Votes of an earlier epoch are void. Such a vote can follow the summary of a later
-                // epoch, because a summary describes the state at the end of its commit.
+                // Skip a vote of an earlier epoch, because it is void. It can come after a summary
+                // record of a later epoch: a summary is written first, but describes the state at
+                // the end of the same journal write.
                 if self.epoch().is_some_and(|mine| epoch < mine.number)
                     && !planted(Bug::RestoreOldVotes)
                 {
@@ -465,7 +472,8 @@ impl Acceptor {
 
     /// Phase 1b: promises `ballot`, and reports one page of the votes from `from_slot` on.
     fn on_prepare(&mut self, ballot: Ballot, from_slot: Slot) -> Pending<Reply> {
-        // An equal ballot is promised again: that is a retry, or the request for the next page.
+        // Refuse only a lower ballot. An equal ballot is a retry, or requests the next page of
+        // votes, so it is promised again.
         if let Some(promised) = self.promised
             && ballot < promised
         {
@@ -514,15 +522,17 @@ impl Acceptor {
         first_unchosen: Slot,
         batch: &Batch,
     ) -> Option<Refusal> {
-        // P1a: the leader of the higher ballot relies on the votes that the promise reported.
+        // Never vote below the promise (Paxos Made Simple, P1a). The leader with the higher ballot
+        // assumes that the promise has reported all such votes.
         if let Some(promised) = self.promised
             && ballot < promised
             && !planted(Bug::AcceptBelowPromise)
         {
             return Some(Refusal::Promised(promised));
         }
-        // A leader proposes only after phase 1, but a person may skip it. So a manual ballot needs
-        // this acceptor's own promise.
+        // A leader proposes only after phase 1, but a person who calls `POST /accept` might skip
+        // that phase. So accept a manual ballot only if this acceptor has promised exactly that
+        // ballot.
         if ballot.is_manual() && self.promised != Some(ballot) {
             return Some(Refusal::NotPromised);
         }

@@ -27,9 +27,9 @@ impl Acceptor {
         self.has_lost_votes && !planted(Bug::DropJournalBeforeSeal)
     }
 
-    /// Records that a quarantined journal exists next to the current one. That proves that the
-    /// right disk is mounted and that the cluster is not new, so the acceptor asks to be
-    /// readmitted.
+    /// Records that a damaged journal was quarantined in this data directory. The damaged journal
+    /// proves that the right disk is mounted and that the cluster is not new. So the acceptor asks
+    /// to become a voting member again.
     pub(in crate::paxos) const fn after_damage(&mut self) {
         self.has_lost_votes = self.membership.is_none();
         self.config.asks_to_vote = true;

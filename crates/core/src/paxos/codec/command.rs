@@ -67,8 +67,8 @@ pub enum DecodeError {
     Trailing(usize),
 }
 
-/// The size of the fields with which each command begins: its id, the lowest open sequence number
-/// of its session, and the id of the sending node.
+/// The size of the header of each command. The header has the command's id, the lowest sequence
+/// number of its session that still awaits an outcome, and the id of the sending node.
 pub(super) const COMMAND_HEADER_BYTES: usize = 24 + 8 + 1;
 
 /// A typical upper bound for the size of a command without its values. A buffer of this size rarely
@@ -94,9 +94,10 @@ const SKIP: u8 = 7;
 pub(super) const KEYS: u8 = 8;
 /// Ends the current epoch, and records the configuration file that caused the change.
 const SEAL_WITH_CONFIG_FILE: u8 = 9;
-/// Records that a configuration file was applied which changes no member.
+/// Records in the log that a new configuration file was applied without a membership change.
 const RECORD_FILE: u8 = 10;
-/// Not an operation: announces the proof of the caller's permissions, which precedes one.
+/// Marks a `Pass`, the proof that a node has checked the caller's permissions. This is not an
+/// operation: the real operation code follows the pass.
 pub(super) const PASS_PREFIX_CODE: u8 = 11;
 /// Ends the current epoch, and includes the next epoch's table of machines and addresses.
 const SEAL_WITH_MACHINES: u8 = 12;
@@ -108,7 +109,8 @@ pub(super) const PASS_BYTES: usize = 1 + 8;
 /// The code of `Request::Tick`, which advances the lease clock. It follows the operation code
 /// [`KEYS`].
 pub(super) const TICK_REQUEST_CODE: u8 = 6;
-/// The code of `Request::WithExtras`, which follows the operation code [`KEYS`].
+/// The code of `Request::WithExtras`, a transaction that uses the list of values or an idempotency
+/// key. It follows the operation code [`KEYS`].
 pub(super) const WITH_EXTRAS_REQUEST_CODE: u8 = 20;
 
 /// The offset of the first operation code in a batch. It follows the first command's length and id,
@@ -349,7 +351,9 @@ impl Batch {
 /// One command of a batch, not decoded yet.
 #[derive(Debug)]
 pub struct Encoded<'b> {
+    /// The buffer of the whole batch.
     batch: &'b Bytes,
+    /// The position of this command in `batch`.
     range: Range<usize>,
 }
 
@@ -374,7 +378,8 @@ impl Encoded<'_> {
         Command::decode(self.batch.slice(self.range))
     }
 
-    /// Returns the [`Extras`] of the command, if it is a transaction that has them.
+    /// If the command is a transaction, returns its [`Extras`]: the values to append to the list of
+    /// values, the condition on that list, and the idempotency key. `None` if it has no such parts.
     pub(in crate::paxos) fn extras(&self) -> Option<Extras> {
         let [KEYS, request @ ..] = self.operation()? else { return None };
         Extras::of_encoded(self.batch, request)
@@ -485,8 +490,8 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
     }
 }
 
-/// Decodes the pass, if one precedes the operation. Only the operations of callers can have a pass:
-/// writes, and requests to the keys.
+/// Decodes the proof of the caller's permissions, if one precedes the operation. Only writes and
+/// requests to the key-value store can have such a proof.
 fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
     if bytes.first() != Some(&PASS_PREFIX_CODE) {
         return Ok(None);

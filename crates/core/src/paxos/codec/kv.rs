@@ -29,9 +29,9 @@ use crate::types::{IdempotencyKey, Index, Revision};
 /// of a transaction allows no more either.
 const NESTING_DEPTH_MAX: u32 = 128;
 
-/// The byte that follows the list values in an encoded [`Extras`] if any value has a name. A binary
-/// of format version 9 expects 0 or 1 at that position, and so refuses the request. This binary
-/// refuses it too while the cluster is at version 9, so all learners agree.
+/// Marks an encoded [`Extras`] in which some of the values to append have names. The byte follows
+/// those values. A binary of format version 9 expects 0 or 1 at that position, and so refuses the
+/// request. This binary refuses it too while the cluster is at version 9, so all learners agree.
 const NAMED_VALUES_MARKER: u8 = 2;
 
 /// The state of the decoder: the remaining bytes, and the current nesting depth.
@@ -134,8 +134,9 @@ impl Extras {
         encode(self)
     }
 
-    /// Decodes only the extras of an encoded `request`, without its transaction. `request` must be
-    /// a slice of `bytes`. Returns `None` if the request has no extras, or is malformed.
+    /// Decodes only the `Extras` of an encoded `request` (its values to append, its condition on
+    /// the list of values, and its idempotency key), and skips its transaction. `request` must be a
+    /// slice of `bytes`. Returns `None` if the request has no `Extras`, or is malformed.
     #[must_use]
     pub fn of_encoded(bytes: &Bytes, request: &[u8]) -> Option<Self> {
         let [WITH_EXTRAS_REQUEST_CODE, rest @ ..] = request else { return None };
@@ -165,6 +166,7 @@ impl Store {
         Self::of_pieces(first.into_iter().chain(changes.into_iter().map(Piece::Entries)))
     }
 
+    /// Rebuilds a store from the pieces of its snapshot.
     fn of_pieces(mut pieces: impl Iterator<Item = Piece>) -> Result<Self, DecodeError> {
         let mut store =
             pieces.next().as_ref().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
@@ -177,6 +179,7 @@ impl Store {
 struct LegacyStore {
     /// The store's revisions, limits and lease clock.
     beginning: Beginning,
+    /// All leases, with their deadlines.
     leases: Vec<LeaseState>,
     /// The version that each key had before the first revision of the history.
     oldest: Vec<Entry>,

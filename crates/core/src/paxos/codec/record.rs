@@ -103,11 +103,12 @@ pub enum Record {
     },
 }
 
-/// The first record of a segment. It repeats the state from the segments before it, apart from
-/// their votes and entries, so that those segments can be deleted.
+/// The first record of a journal segment. It repeats the state from all earlier segments, apart
+/// from their votes and entries, so that those segments can be deleted.
 ///
-/// A summary describes the state *after* the commit that created the segment. The other records of
-/// that commit can describe an older state, so a replay keeps the higher of the two values.
+/// A summary describes the state *after* the journal write that created the segment. The other
+/// records of that write follow the summary, but can describe an older state. So a replay keeps the
+/// higher of the two values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Summary {
     /// The state of an acceptor.
@@ -186,7 +187,7 @@ impl From<TryGetError> for RecordError {
 /// The layout of the first release.
 const FIRST_LAYOUT: u8 = 1;
 
-/// The layout of a summary that names its format version.
+/// The layout (encoding version) of a summary record that includes the cluster's format version.
 const LAYOUT_WITH_FORMAT: u8 = 2;
 
 /// The layout of a record that belongs to the second or a later epoch.
@@ -196,8 +197,8 @@ pub(super) const LAYOUT_LATER_EPOCH: u8 = 3;
 /// the nodes that the file lists.
 pub(super) const LAYOUT_WITH_CONFIG_FILE: u8 = 4;
 
-/// The layout of a record whose epoch has a table of the machines and their addresses. The record
-/// includes that table instead of the nodes of a configuration file.
+/// The layout of a record whose epoch includes a table of the machines and their addresses. This
+/// table replaces the list of nodes from the configuration file.
 pub(super) const LAYOUT_WITH_MACHINES: u8 = 5;
 
 // The kinds of records.
@@ -448,6 +449,7 @@ fn take_format(bytes: &mut Bytes) -> Result<FormatVersion, RecordError> {
     if version > FormatVersion::NEWEST { Err(RecordError::Format(version)) } else { Ok(version) }
 }
 
+/// Decodes the positions of those commands in a batch that have added no value.
 fn take_skipped_positions(bytes: &mut Bytes) -> Result<Vec<u32>, RecordError> {
     let count = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
     // The count may be corrupt, so reserve no more than `bytes` can contain.
@@ -490,8 +492,8 @@ pub(super) fn put_epoch(out: &mut BytesMut, epoch: &Epoch) {
     }
 }
 
-/// Decodes an epoch. `layout` says whether it has a succession, and whether the listing of a
-/// configuration file or a table of machines follows.
+/// Decodes an epoch. The record's `layout` determines which optional fields follow: how the
+/// previous epoch ended, and then either the nodes of a configuration file or a table of machines.
 pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordError> {
     let length = usize::from(bytes.try_get_u16_le()?);
     if bytes.len() < length {
@@ -536,6 +538,7 @@ fn take_machine_table(bytes: &mut Bytes) -> Result<SealedTable, RecordError> {
         .ok_or(RecordError::Version { kind: EPOCH, version: LAYOUT_WITH_MACHINES })
 }
 
+/// Decodes the description of how the previous epoch ended.
 fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordError> {
     Ok(Succession {
         number: bytes.try_get_u64_le()?,
@@ -546,8 +549,8 @@ fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordEr
     })
 }
 
-/// Encodes the log's record of the last applied configuration file, for commands, messages and
-/// snapshots.
+/// Encodes `record`, which says which configuration file the cluster has applied last. Commands,
+/// messages and snapshots all use this encoding.
 pub(in crate::paxos) fn file_record_bytes(record: FileRecord) -> Bytes {
     let FileRecord { founded, number, listing } = record;
     [&founded.0.to_le_bytes()[..], &number.to_le_bytes(), listing.bytes()].concat().into()
@@ -562,6 +565,7 @@ pub(in crate::paxos) fn take_file_record(bytes: &mut Bytes) -> Result<FileRecord
     })
 }
 
+/// Decodes the nodes that a configuration file lists.
 pub(super) fn take_listing(bytes: &mut Bytes) -> Result<Listing, RecordError> {
     let mut listing = [0; Listing::BYTES];
     bytes.try_copy_to_slice(&mut listing)?;

@@ -24,18 +24,21 @@ pub(in crate::paxos) struct CheckpointBytes {
     /// The number of the log segment from which a restart replays the records.
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) generation: u64,
-    /// An encoded learner's summary record, which has the epoch and the directory's identity.
+    /// The learner's encoded `Summary` record, which contains its epoch and the identity of its
+    /// data directory.
     #[prost(bytes = "bytes", tag = "2")]
     pub(in crate::paxos) summary: Bytes,
+    /// The learner's state machine, without the key-value store.
     #[prost(message, optional, tag = "3")]
     pub(in crate::paxos) log: Option<StateMachineBytes>,
     /// The last slot that the learner has deleted; 0 if it has all slots.
     #[prost(uint64, tag = "4")]
     pub(in crate::paxos) deleted_slot: u64,
-    /// The highest index that a list value in the deleted slots has.
+    /// The last index that the list of values had reached at `deleted_slot`.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) deleted_index: u64,
-    /// The files that keep the list values of deleted slots. From format version 7 on.
+    /// When old slots are deleted from the log, the values that they appended move to separate
+    /// files. This describes those files. From format version 7 on.
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
     /// A checksum of the key-value store: the sum of the digests of its keys. Older binaries
@@ -44,7 +47,8 @@ pub(in crate::paxos) struct CheckpointBytes {
     pub(in crate::paxos) keys_sum: Option<u64>,
 }
 
-/// The stored form of a [`LogStart`](crate::paxos::log_file::LogStart).
+/// Describes where a learner's log begins after old slots were deleted. This is the stored form of
+/// a [`LogStart`](crate::paxos::log_file::LogStart).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct LogStartBytes {
     #[prost(uint64, tag = "1")]
@@ -55,8 +59,8 @@ pub(in crate::paxos) struct LogStartBytes {
     pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
 }
 
-/// The stored form of a [`ValueFile`](crate::paxos::log_file::Volume), which describes a value
-/// file.
+/// Describes a file that keeps a range of the list of values after its slots were deleted from the
+/// log. This is the stored form of a [`ValueFile`](crate::paxos::log_file::Volume).
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct ValueFileBytes {
     #[prost(uint64, tag = "1")]
@@ -77,6 +81,7 @@ pub(in crate::paxos) struct ValueFileBytes {
 /// [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
+    /// The learner's state machine, without the key-value store.
     pub(in crate::paxos) log: StateMachineBytes,
     /// The key-value store. This copy shares its memory with the learner's store, which can
     /// continue to change.
@@ -104,9 +109,11 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// The cluster's format version; 0 stands for the first version.
     #[prost(uint32, tag = "7")]
     pub(in crate::paxos) format: u32,
+    /// The ranges of indices in the list of values that were skipped, and have no values.
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) gaps: Vec<GapBytes>,
-    /// Absent if the key-value store was never used.
+    /// The key-value store in its old encoding, or an empty placeholder. Absent if the store was
+    /// never used.
     #[prost(message, optional, tag = "9")]
     pub(in crate::paxos) store: Option<StoreBytes>,
     /// How many requests to the key-value store were delivered.
@@ -115,15 +122,15 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
-    /// A restored cluster skips revisions in proportion to the time since the last such skip. This
-    /// is the time of that skip, in milliseconds since 1970. An older binary drops this field,
-    /// which only makes the next skip longer than necessary.
+    /// When a restore last skipped key revisions, in milliseconds since 1970. A restore skips
+    /// revisions so that none is reused, and skips more the longer ago this time is. An older
+    /// binary drops this field, which only makes the next skip larger than necessary.
     #[prost(uint64, tag = "12")]
     pub(in crate::paxos) jumped_ms: u64,
     /// The encoded record of the last applied configuration file. From format version 8 on.
     #[prost(bytes = "bytes", optional, tag = "13")]
     pub(in crate::paxos) file: Option<Bytes>,
-    /// How many of the list's values were appended by transactions. From format version 9 on.
+    /// How many values transactions have appended to the list of values. From format version 9 on.
     #[prost(uint64, tag = "14")]
     pub(in crate::paxos) txn_values: u64,
     /// The encoded idempotency keys of transactions. From format version 9 on.
@@ -157,8 +164,8 @@ impl Snapshot {
         Index::new(self.log.index)
     }
 
-    /// Returns the ranges of indices that have no values. The result is empty if the stored ranges
-    /// are out of order.
+    /// Returns the ranges of indices in the list of values that were skipped, and so have no
+    /// values. The result is empty if the stored ranges are out of order.
     #[must_use]
     pub fn gaps(&self) -> Gaps {
         Gaps::restore(self.log.gaps.iter().map(decode_gap)).unwrap_or_default()
@@ -222,11 +229,12 @@ struct CommandOutcomeBytes {
     /// One of the outcome constants below, such as [`OUTCOME_APPLIED`].
     #[prost(uint32, tag = "2")]
     kind: u32,
-    /// The first index, the revision before the command, or the number of a refusal, depending on
-    /// `kind`.
+    /// Depends on `kind`: the index of the first appended value, the store's revision before the
+    /// command, or the code of a refusal.
     #[prost(uint64, tag = "3")]
     first: u64,
-    /// The last index, or the revision after the command, depending on `kind`.
+    /// Depends on `kind`: the index of the last appended value, or the store's revision after the
+    /// command.
     #[prost(uint64, tag = "4")]
     last: u64,
 }
@@ -243,12 +251,13 @@ pub(in crate::paxos) struct IdempotencyKeyBytes {
     first: u64,
     #[prost(uint64, tag = "4")]
     last: u64,
-    /// How many list values had been appended by transactions when this idempotency key was used.
-    /// From format version 9 on.
+    /// The value of the counter `StateMachineBytes::txn_values` when this idempotency key was used.
+    /// That counter counts the values that transactions have appended. From format version 9 on.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) txn_values: u64,
 }
 
+/// A range of skipped indices in the list of values.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct GapBytes {
     #[prost(uint64, tag = "1")]
@@ -263,6 +272,7 @@ const OUTCOME_APPLIED: u32 = 1;
 const OUTCOME_REPEATED: u32 = 2;
 /// An earlier command with the same idempotency key has written other values.
 const OUTCOME_KEY_REUSED: u32 = 3;
+/// The command was not applied, and never will be.
 const OUTCOME_NOT_APPLIED: u32 = 4;
 /// The command's session was not open.
 const OUTCOME_REFUSED: u32 = 5;

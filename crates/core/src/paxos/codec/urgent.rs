@@ -1,4 +1,4 @@
-//! Recognises the encoded commands that keep leases alive: renewals and ticks.
+//! Recognises the encoded commands that leases depend on: renewals, and ticks of the lease clock.
 //!
 //! A lease must not expire only because its renewal waits behind large writes, so these commands
 //! overtake other commands. The checks look at the encoded bytes, and decode only likely

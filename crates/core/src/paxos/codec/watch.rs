@@ -1,5 +1,6 @@
-//! Encodes and decodes the messages between a client node and a learner's watch hub, in the format
-//! of the `kv` module. These messages exist from format version 7 on.
+//! Encodes and decodes the messages with which a client node subscribes to watch events at a
+//! learner, and receives them. They use the format of the `kv` module, and exist from format
+//! version 7 on.
 
 use bytes::{BufMut, Bytes};
 

@@ -25,9 +25,9 @@ use crate::types::{AcceptorId, Epoch, LearnerId, NodeId};
 /// The key under which a proposer publishes [`Edits::report`] by gossip.
 pub const REPORT_KEY: &str = "file_members";
 
-/// The maximum number of added or removed nodes that a proposer reports by gossip, because the
-/// report must fit into one gossip value. Any further nodes are applied in a second membership
-/// change.
+/// A proposer announces by gossip which nodes an edit of its configuration file adds or removes. It
+/// names at most this many, so that the report fits into one gossip value. Any further nodes are
+/// applied in a second membership change.
 const REPORTED_NODES_MAX: usize = 20;
 
 /// Tracks the edits of one proposer's configuration file that the cluster has not applied yet.
@@ -37,7 +37,8 @@ const REPORTED_NODES_MAX: usize = 20;
 /// leader should make.
 #[derive(Debug, Clone)]
 pub struct Edits {
-    /// The members that the configuration file listed before the pending edit.
+    /// The members that the configuration file listed before its latest edit, which the cluster has
+    /// not applied yet.
     listed_before_edit: Members,
     /// The members that the configuration file lists now.
     listed_now: Members,
@@ -47,7 +48,8 @@ pub struct Edits {
     acceptors_ever_seen: BTreeSet<AcceptorId>,
 }
 
-/// The nodes that an edit adds to the members, and those that it removes.
+/// The nodes that an edit of the configuration file adds to the cluster's members, and the nodes
+/// that it removes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct MembersDifference {
     added: BTreeSet<NodeId>,
@@ -61,6 +63,7 @@ struct GossipReport {
     listed_members_digest: u64,
     /// The number of the epoch in which `difference` is still pending.
     epoch: u64,
+    /// The nodes that the edit of the configuration file adds and removes.
     difference: MembersDifference,
 }
 
@@ -153,7 +156,8 @@ impl Edits {
         same_file.retain(|_, theirs| theirs.listed_members_digest == mine.listed_members_digest);
         let present = Members::of(epoch);
         let mut next = self.apply_difference(&mine.difference, &present);
-        // A leader that has started after the edit learns of it from the other proposers' reports.
+        // A leader that started after the configuration file was edited has not seen the edit
+        // itself. It learns of the edit from the reports that the other proposers gossip.
         for theirs in same_file.values().filter(|theirs| theirs.epoch == mine.epoch) {
             next = self.apply_difference(&theirs.difference, &next);
         }

@@ -7,7 +7,7 @@
 /// The bits of a kind that name the receiver's role.
 pub(super) const RECEIVER_ROLE_MASK: u8 = 0xf0;
 
-/// The role bits of the messages to an acceptor.
+/// The upper four bits of the kind of every message to an acceptor.
 pub(super) const ACCEPTOR: u8 = 0x10;
 /// Asks an acceptor for its id, its storage identity and its epoch.
 pub(super) const IDENTIFY: u8 = 0x11;
@@ -26,16 +26,17 @@ pub(super) const BEGUN: u8 = 0x18;
 /// Reminds an acceptor of its earlier replies, so that it notices if it has lost them.
 pub(super) const REMEMBERED: u8 = 0x19;
 
-/// The role bits of the messages to an acceptor's pre-vote responder.
+/// The upper four bits of the kind of every message to a pre-vote responder, the part of an
+/// acceptor that tracks whether a leader is alive.
 pub(super) const PRE_VOTE: u8 = 0x20;
-/// The leader's heartbeat for a pre-vote responder.
+/// The leader's heartbeat to the part of an acceptor that replies to pre-votes.
 pub(super) const PRE_VOTE_HEARTBEAT: u8 = 0x21;
 /// The pre-vote: asks whether the responder receives a leader's heartbeats.
 pub(super) const IS_LEADER_ALIVE: u8 = 0x22;
 /// Informs a pre-vote responder that the leader stops leading.
 pub(super) const PRE_VOTE_RESIGN: u8 = 0x23;
 
-/// The role bits of the messages to a proposer.
+/// The upper four bits of the kind of every message to a proposer.
 pub(super) const PROPOSER: u8 = 0x30;
 /// A learner reports that it waits to join an existing cluster, so no new one may be formed.
 pub(super) const JOINS: u8 = 0x30;
@@ -53,7 +54,7 @@ pub(super) const PROPOSER_HEARTBEAT: u8 = 0x37;
 pub(super) const PROPOSER_RESIGN: u8 = 0x38;
 /// Submits commands to the leader.
 pub(super) const SUBMIT: u8 = 0x39;
-/// A learner asks the leader to propose slots again whose outcome it cannot find out.
+/// A learner cannot find out the outcome of some slots, and asks the leader to propose them again.
 pub(super) const RESOLVE_SLOTS: u8 = 0x3a;
 /// A learner reports its last delivered slot.
 pub(super) const DELIVERED: u8 = 0x3b;
@@ -63,10 +64,10 @@ pub(super) const STORED: u8 = 0x3c;
 pub(super) const PROPOSER_ASK_EPOCH: u8 = 0x3d;
 /// The sender's current epoch, sent to a proposer.
 pub(super) const PROPOSER_EPOCH: u8 = 0x3e;
-/// Reports which commands the sender's disk still has space for.
+/// Reports how full the sender's disk is, and so which kinds of commands it can still store.
 pub(super) const SPACE: u8 = 0x3f;
 
-/// The role bits of the messages to a learner.
+/// The upper four bits of the kind of every message to a learner.
 pub(super) const LEARNER: u8 = 0x40;
 /// Any message with which learners find and repair damage.
 pub(super) const REPAIR: u8 = 0x40;
@@ -99,7 +100,8 @@ pub(super) const LEARNER_EPOCH: u8 = 0x4e;
 /// A part of another learner's snapshot.
 pub(super) const SNAPSHOT: u8 = 0x4f;
 
-/// The role bits of the messages to a gateway, which submits the callers' commands.
+/// The upper four bits of the kind of every message to a gateway, which submits the callers'
+/// commands.
 pub(super) const GATEWAY: u8 = 0x50;
 /// A learner reports the outcomes of delivered commands.
 pub(super) const NOTICES: u8 = 0x51;
@@ -112,13 +114,14 @@ pub(super) const LEADING: u8 = 0x54;
 /// A learner's replies to forwarded read requests.
 pub(super) const PAGES: u8 = 0x55;
 
-/// The role bits of the messages with which a node reaches the leader through a third node.
+/// The upper four bits of the kind of every relay message. With these, a node reaches the leader
+/// through a third node.
 pub(super) const RELAY: u8 = 0x60;
 /// The sender cannot reach a leader, and looks for a node that can relay its messages.
 pub(super) const SEEK: u8 = 0x61;
 /// The reply to `SEEK`: the sender can relay messages to the leader.
 pub(super) const OFFER: u8 = 0x62;
-/// Asks the leader to send its messages for one node through a relay.
+/// Asks the leader to send all messages for a given node through a third node, the relay.
 pub(super) const ROUTE: u8 = 0x63;
 /// Wraps a frame that a relay must forward.
 pub(super) const CARRY: u8 = 0x64;

@@ -163,9 +163,9 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
     }
 }
 
-/// Returns whether an encoded frame only shows that a node is alive, so that it may overtake other
-/// frames. The heartbeat for a learner must not overtake: the learner would then fetch slots that
-/// are already on their way.
+/// Returns whether an encoded frame is a heartbeat that may overtake other queued frames. The
+/// leader's heartbeat to a learner is excluded: if it arrived early, the learner would fetch slots
+/// that are already on their way.
 #[doc(hidden)]
 #[must_use]
 pub fn is_heartbeat(frame: &[u8]) -> bool {

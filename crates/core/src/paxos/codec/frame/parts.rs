@@ -14,9 +14,9 @@ const SHARED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Parts {
-    /// The header and the body, and also the payload unless that is in `shared`.
+    /// The header and the body of the frame. The payload is here too, unless it is in `shared`.
     pub head: Bytes,
-    /// The whole payload if it is shared, and otherwise empty.
+    /// The payload, if it stays in its original buffer to avoid a copy. Otherwise empty.
     pub shared: Bytes,
 }
 
@@ -61,7 +61,8 @@ impl Parts {
         [&self.head[..], &self.shared].concat().into()
     }
 
-    /// Returns the frame in one buffer. It is copied only if its payload is shared.
+    /// Returns the frame in one buffer. This copies the frame only if its payload is in a separate
+    /// buffer.
     #[must_use]
     pub fn joined(self) -> Bytes {
         if self.shared.is_empty() { self.head } else { self.copied() }
@@ -82,12 +83,11 @@ impl From<Bytes> for Parts {
     }
 }
 
-/// Returns the one batch or command in `message`, if the message proposes, submits or announces a
-/// write. Its buffer can be sent without a copy.
+/// Returns the batch or command in `message` if its buffer can be sent as the payload, without a
+/// copy. That is the case if the message proposes, submits or announces a single write.
 ///
-/// The payloads of other messages are never shared, because their buffers may count against a
-/// memory budget. A link remembers its recent payloads, and would keep that part of the budget in
-/// use.
+/// Other payloads are always copied, because their buffers may count against a memory budget. A
+/// connection keeps its recently sent payloads alive, and so would tie up that budget.
 fn shareable_value(message: &Message) -> Option<&Bytes> {
     if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
         Some(batch.bytes())

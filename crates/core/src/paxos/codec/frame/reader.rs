@@ -70,7 +70,8 @@ impl Reader {
         Ok(submissions)
     }
 
-    /// Converts a list of notices, and takes the key-value result of each from the payload.
+    /// Converts a list of command outcomes, and takes the key-value result of each from the
+    /// payload.
     fn take_notices(&mut self, list: Vec<body::Notice>) -> Result<Vec<Notice>, WireError> {
         let mut notices = Vec::with_capacity(list.len());
         for notice in list {
@@ -80,7 +81,7 @@ impl Reader {
         Ok(notices)
     }
 
-    /// Converts a list of pages, and takes the body of each from the payload.
+    /// Converts a list of replies to read requests, and takes the body of each from the payload.
     fn take_pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
         let mut pages = Vec::with_capacity(list.len());
         for body::PageBody { number, length } in list {

@@ -9,7 +9,7 @@ use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{Repair, Space};
 use crate::types::{Index, Slot};
 
-/// Reports which commands the sender's disk still has space for.
+/// Reports how full the sender's disk is, and so which kinds of commands it can still store.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct SpaceBody {
     /// The variant of `Space`, from 0 for enough space to 3 for a full disk.
@@ -17,9 +17,10 @@ pub(super) struct SpaceBody {
     level: u32,
 }
 
-/// A message with which learners find and repair damage.
+/// A message that learners exchange to detect damaged data, and to fetch an intact copy.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RepairBody {
+    /// The kind of the message, with its fields.
     #[prost(oneof = "Subject", tags = "1, 2, 3, 4, 5")]
     subject: Option<Subject>,
 }
@@ -49,7 +50,7 @@ struct Hash {
     bytes: Vec<u8>,
 }
 
-/// Asks another learner for the list values with the indices `from` through `last`.
+/// Asks another learner for a range of the list of values: the indices `from` through `last`.
 #[derive(Clone, Copy, PartialEq, Message)]
 struct FetchValues {
     #[prost(uint64, tag = "1")]
@@ -58,7 +59,7 @@ struct FetchValues {
     last: u64,
 }
 
-/// The reply to `FetchValues`, with the first of the requested list values.
+/// The reply to `FetchValues`. It contains the beginning of the requested range of values.
 #[derive(Clone, PartialEq, Message)]
 struct Values {
     /// The first index that was requested.
@@ -67,7 +68,7 @@ struct Values {
     /// The sender has deleted its values through this index.
     #[prost(uint64, tag = "2")]
     deleted: u64,
-    /// Each item is an encoded entry record, as in a value file.
+    /// The log entries that contain the values, each encoded as a `Record::Entry`.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     entries: Vec<Bytes>,
 }

@@ -15,9 +15,10 @@ use super::{
     EPOCH_PRESENT_FLAG, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH_BYTES, LATER_EPOCH_FLAG, kind,
 };
 
-/// Writes the frame of one envelope.
+/// Encodes one message, with its sender and epoch, as a frame.
 #[derive(Clone, Copy)]
 pub(super) struct Writer<'a> {
+    /// The message to encode, with its sender and epoch.
     pub(super) envelope: &'a Envelope,
     /// Whether to write the payload. If not, the frame ends after its body, and the caller sends
     /// the payload from its own buffer.

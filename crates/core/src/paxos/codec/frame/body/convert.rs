@@ -470,7 +470,8 @@ impl TryFrom<Notice> for message::Notice {
             outcome: if notice.is_forgotten { state_machine::Outcome::Forgotten } else { outcome },
             slot: Slot::new(notice.slot),
             ballot: required(notice.ballot, "ballot")?,
-            // The reader fills this in from the payload.
+            // The encoded key-value result is in the frame's payload, so the frame's decoder fills
+            // it in later.
             keys: Bytes::new(),
         })
     }

@@ -25,10 +25,12 @@ pub(super) struct Uint128 {
     low: u64,
 }
 
+/// A Paxos ballot in its Protobuf form.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Ballot {
     #[prost(uint64, tag = "1")]
     round: u64,
+    /// The id of the proposer that owns the ballot.
     #[prost(uint32, tag = "2")]
     proposer: u32,
     /// Distinguishes the runs of one proposer, so that it never reuses a ballot after a restart.
@@ -36,6 +38,7 @@ pub(super) struct Ballot {
     incarnation: u64,
 }
 
+/// Identifies a command by its session, and its sequence number in that session.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct CommandId {
     #[prost(message, optional, tag = "1")]
@@ -47,18 +50,24 @@ pub(super) struct CommandId {
 /// The voting members of the cluster, and the limits that all learners must share.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Epoch {
+    /// The name of the cluster.
     #[prost(string, tag = "1")]
     cluster: String,
+    /// The voting acceptors, each with the identity of its data directory.
     #[prost(message, repeated, tag = "2")]
     acceptors: Vec<Member>,
+    /// The ids of the voting learners.
     #[prost(uint32, repeated, tag = "3")]
     learners: Vec<u32>,
-    /// Learners remember an idempotency key until this many more values are in the list.
+    /// Learners remember an idempotency key until this many more values were appended to the
+    /// replicated list of values.
     #[prost(uint64, tag = "4")]
     idempotency_window: u64,
-    /// Learners evict a session that stays idle while this many values are added to the list.
+    /// Learners evict a session that stays idle while this many values are appended to the
+    /// replicated list of values.
     #[prost(uint64, tag = "5")]
     session_window: u64,
+    /// The maximum number of sessions that learners keep.
     #[prost(uint64, tag = "6")]
     sessions_max: u64,
     /// How the previous epoch ended. Absent in the first epoch, unless the cluster was restored
@@ -82,10 +91,11 @@ pub(super) struct Succession {
     /// The slot of the command that ended the previous epoch.
     #[prost(uint64, tag = "3")]
     seal: u64,
-    /// The ballot at which the slot `seal` was first proposed.
+    /// The ballot at which the command that ended the previous epoch was first proposed.
     #[prost(message, optional, tag = "4")]
     ballot: Option<Ballot>,
-    /// The encoded nodes of the configuration file that caused the change, if a file did.
+    /// If an edit of the configuration file caused the new epoch: the encoded list of the nodes in
+    /// that file.
     #[prost(bytes = "bytes", optional, tag = "5")]
     file: Option<Bytes>,
 }
@@ -95,6 +105,7 @@ pub(super) struct Succession {
 pub(super) struct Member {
     #[prost(uint32, tag = "1")]
     acceptor: u32,
+    /// The identity of the acceptor's data directory.
     #[prost(message, optional, tag = "2")]
     storage: Option<Uint128>,
 }
@@ -127,6 +138,7 @@ pub(super) struct EpochBody {
     pub(super) epoch: Option<Epoch>,
 }
 
+/// Phase 1a: asks an acceptor for a promise, and for its votes from `from_slot` on.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Prepare {
     #[prost(message, optional, tag = "1")]
@@ -139,12 +151,15 @@ pub(super) struct Prepare {
 /// of them, it runs on an old copy of its directory.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Remembered {
+    /// The highest ballot in the acceptor's earlier replies.
     #[prost(message, optional, tag = "1")]
     pub(super) ballot: Option<Ballot>,
+    /// The highest slot in the acceptor's earlier replies.
     #[prost(uint64, tag = "2")]
     pub(super) slot: u64,
 }
 
+/// Phase 2a: asks an acceptor to accept a proposal. The proposed batch is the frame's payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Accept {
     #[prost(message, optional, tag = "1")]
@@ -188,8 +203,8 @@ pub(super) struct Durable {
     pub(super) format: u32,
 }
 
-/// The body of every message that carries only a leader's ballot: a heartbeat, a resignation, or
-/// `Leading`.
+/// The body of every message that carries only a leader's ballot. With these messages, a leader
+/// sends a heartbeat, resigns, or announces that it leads.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Leader {
     #[prost(message, optional, tag = "1")]
@@ -204,6 +219,7 @@ pub(super) struct Identity {
     /// The identity of the acceptor's data directory.
     #[prost(message, optional, tag = "2")]
     storage: Option<Uint128>,
+    /// The epoch that the acceptor has joined, if any.
     #[prost(message, optional, tag = "3")]
     epoch: Option<Epoch>,
     /// Whether `epoch` has begun. Without an epoch, `true` means that the acceptor has lost its
@@ -215,6 +231,7 @@ pub(super) struct Identity {
     nonce: u64,
 }
 
+/// Phase 1b: an acceptor's promise, with one page of the proposals that it has accepted.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Promise {
     #[prost(uint32, tag = "1")]
@@ -224,6 +241,7 @@ pub(super) struct Promise {
     /// The first slot of this page of accepted proposals.
     #[prost(uint64, tag = "3")]
     pub(super) from_slot: u64,
+    /// One page of the proposals that the acceptor has accepted.
     #[prost(message, repeated, tag = "4")]
     pub(super) accepted: Vec<Accepted>,
     /// The first slot of the next page. Absent on the last page.
@@ -232,7 +250,8 @@ pub(super) struct Promise {
     /// The acceptor has deleted its votes through this slot. All those slots are chosen.
     #[prost(uint64, tag = "6")]
     pub(super) trimmed_slot: u64,
-    /// The leaders' ballots whose votes a manual proposal (`POST /accept`) has overwritten.
+    /// For each slot in which a manual proposal (`POST /accept`) has overwritten a vote for a
+    /// leader, the ballot of that leader.
     #[prost(message, repeated, tag = "7")]
     pub(super) led: Vec<LeaderBallotInSlot>,
 }
@@ -260,19 +279,23 @@ pub(super) struct Vote {
     digest: u64,
 }
 
+/// An acceptor refuses a prepare or an accept request.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Nack {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
+    /// The refused ballot.
     #[prost(message, optional, tag = "2")]
     pub(super) ballot: Option<Ballot>,
     /// The refused slot, for an accept request. Absent for a prepare request.
     #[prost(uint64, optional, tag = "3")]
     pub(super) slot: Option<u64>,
+    /// Why the acceptor has refused the request.
     #[prost(oneof = "Refusal", tags = "4, 5, 6, 7, 8")]
     pub(super) refusal: Option<Refusal>,
 }
 
+/// Why an acceptor has refused a prepare or an accept request.
 #[derive(Clone, Copy, PartialEq, Oneof)]
 pub(super) enum Refusal {
     #[prost(message, tag = "4")]
@@ -292,21 +315,26 @@ pub(super) enum Refusal {
 pub(super) struct LeaderAlive {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
+    /// The nonce of the request, or 0 in a reply to the heartbeat of a replaced leader.
     #[prost(fixed64, tag = "2")]
     pub(super) nonce: u64,
     /// Whether the responder believes that a leader is alive.
     #[prost(bool, tag = "3")]
     pub(super) leader_heard: bool,
+    /// The highest ballot that the acceptor has promised.
     #[prost(message, optional, tag = "4")]
     pub(super) promised: Option<Ballot>,
 }
 
+/// An acceptor's acknowledgement of the leader's heartbeat.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct HeartbeatAck {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
+    /// The ballot of the acknowledged heartbeat.
     #[prost(message, optional, tag = "2")]
     pub(super) ballot: Option<Ballot>,
+    /// Whether the acceptor's journal is full, and which learners are the cause.
     #[prost(message, optional, tag = "3")]
     pub(super) pressure: Option<JournalPressure>,
 }
@@ -324,11 +352,13 @@ pub(super) struct JournalPressure {
 /// Commands that the sender wants the leader to propose.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Submit {
+    /// Identifies the sending process: the first session that it has opened since its start.
     #[prost(message, optional, tag = "1")]
     pub(super) session: Option<Uint128>,
-    /// Numbers the sender's messages, so that a proposer takes each at most once.
+    /// The sequence number of this message, with which a proposer recognises a duplicate.
     #[prost(uint64, tag = "2")]
     pub(super) number: u64,
+    /// The id and the length of each command. The commands themselves are in the frame's payload.
     #[prost(message, repeated, tag = "3")]
     pub(super) commands: Vec<Submission>,
 }
@@ -367,6 +397,7 @@ pub(super) struct Delivered {
 pub(super) struct Quota {
     #[prost(uint64, tag = "1")]
     pub(super) max_bytes: u64,
+    /// How long old revisions are kept, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub(super) history_ms: u64,
 }
@@ -376,6 +407,7 @@ pub(super) struct Quota {
 pub(super) struct Stored {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// The nonce of the `AwaitStored` request, which matches this reply with it.
     #[prost(fixed64, tag = "2")]
     pub(super) nonce: u64,
 }
@@ -384,6 +416,7 @@ pub(super) struct Stored {
 /// `slot` on disk.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AwaitStored {
+    /// The reply repeats this number, so that the leader can match it with this request.
     #[prost(fixed64, tag = "1")]
     nonce: u64,
     #[prost(uint64, tag = "2")]
@@ -402,6 +435,7 @@ pub(super) struct Proposed {
     pub(super) ballot: Option<Ballot>,
 }
 
+/// The leader's heartbeat to a learner, which also reports how far the log is chosen.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct LearnerHeartbeat {
     #[prost(message, optional, tag = "1")]
@@ -416,8 +450,10 @@ pub(super) struct LearnerHeartbeat {
 pub(super) struct Votes {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
+    /// The first slot of this page of votes.
     #[prost(uint64, tag = "2")]
     pub(super) from_slot: u64,
+    /// The votes of this page.
     #[prost(message, repeated, tag = "3")]
     pub(super) accepted: Vec<Accepted>,
     /// The first slot of the next page. Absent on the last page.
@@ -433,8 +469,10 @@ pub(super) struct Votes {
 pub(super) struct HighestVoteReply {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
+    /// The nonce of the request, which matches this reply with it.
     #[prost(fixed64, tag = "2")]
     pub(super) nonce: u64,
+    /// The highest slot that the acceptor has voted in or trimmed.
     #[prost(uint64, tag = "3")]
     pub(super) slot: u64,
 }
@@ -446,7 +484,7 @@ pub(super) struct FetchEntries {
     pub(super) learner: u32,
     #[prost(uint64, tag = "2")]
     pub(super) from_slot: u64,
-    /// The part to send next, if the learner is receiving a snapshot.
+    /// If the requesting learner is downloading a snapshot, the part that it needs next.
     #[prost(message, optional, tag = "3")]
     pub(super) part: Option<SnapshotPart>,
 }
@@ -463,8 +501,10 @@ pub(super) struct SnapshotPart {
 /// A part of a snapshot. Its bytes are the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Snapshot {
+    /// The id of the sending learner.
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// Which snapshot this is, and the offset of this part in it.
     #[prost(message, optional, tag = "2")]
     pub(super) part: Option<SnapshotPart>,
     /// The length of the whole snapshot, in bytes.
@@ -475,8 +515,10 @@ pub(super) struct Snapshot {
 /// The reply to `FetchEntries`: consecutive slots that the sender has delivered.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Entries {
+    /// The id of the sending learner.
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// The chosen proposal of each slot.
     #[prost(message, repeated, tag = "2")]
     pub(super) accepted: Vec<Accepted>,
     /// The last slot that the sender has delivered.
@@ -487,11 +529,13 @@ pub(super) struct Entries {
 /// A hash of a learner's state, for another learner to compare with its own.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Checkpoint {
+    /// The id of the sending learner.
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     /// The last index of the list of values when the hash was taken.
     #[prost(uint64, tag = "2")]
     pub(super) index: u64,
+    /// The hash of the learner's state.
     #[prost(message, optional, tag = "3")]
     pub(super) hash: Option<Uint128>,
     /// How many key-value requests had been delivered when the hash was taken.
@@ -502,8 +546,10 @@ pub(super) struct Checkpoint {
 /// Read requests that a gateway forwards to a learner.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Questions {
+    /// The id of the gateway, the node that has received the callers' requests.
     #[prost(uint32, tag = "1")]
     pub(super) gateway: u32,
+    /// The read requests.
     #[prost(message, repeated, tag = "2")]
     pub(super) questions: Vec<ForwardedRead>,
 }
@@ -516,7 +562,7 @@ pub(super) struct ForwardedRead {
     number: u64,
     #[prost(bool, tag = "2")]
     linearizable: bool,
-    /// The read waits until the value with this index is delivered.
+    /// The read waits until the learner has delivered this index of the list of values.
     #[prost(uint64, tag = "3")]
     after: u64,
     /// The first index to read. If absent, the newest values are read.
@@ -525,7 +571,8 @@ pub(super) struct ForwardedRead {
     /// The maximum number of values.
     #[prost(uint32, tag = "5")]
     limit: u32,
-    /// The encoded lookup, if the request reads keys. `after`, `from` and `limit` are then unused.
+    /// The encoded query, if the request reads the key-value store. `after`, `from` and `limit` are
+    /// then unused.
     #[prost(bytes = "bytes", optional, tag = "6")]
     lookup: Option<Bytes>,
 }
@@ -568,6 +615,7 @@ impl From<ForwardedRead> for message::ForwardedRead {
 pub(super) struct Pages {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// One reply for each read request.
     #[prost(message, repeated, tag = "2")]
     pub(super) pages: Vec<PageBody>,
 }
@@ -593,6 +641,7 @@ impl From<&message::ReadPage> for PageBody {
 pub(super) struct Notices {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
+    /// The outcome of each command.
     #[prost(message, repeated, tag = "2")]
     pub(super) notices: Vec<Notice>,
 }
@@ -607,17 +656,20 @@ pub(super) struct Notice {
     slot: u64,
     #[prost(message, optional, tag = "3")]
     ballot: Option<Ballot>,
+    /// What the command has done, or why it was not applied.
     #[prost(oneof = "Outcome", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     outcome: Option<Outcome>,
     /// The length of the key-value store's encoded result, which is in the payload.
     #[prost(uint32, tag = "16")]
     pub(super) keys: u32,
-    /// The command was refused because its outcome is forgotten. Older binaries ignore this field,
-    /// and see a plain refusal.
+    /// Whether the command was refused because learners no longer remember its earlier outcome.
+    /// Older binaries ignore this field, and see a plain refusal.
     #[prost(bool, tag = "17")]
     is_forgotten: bool,
 }
 
+/// The outcome of a delivered command. The `Target` variants are the outcomes of a cancellation,
+/// and describe the command that it tried to cancel.
 #[derive(Clone, Copy, PartialEq, Oneof)]
 pub(super) enum Outcome {
     #[prost(message, tag = "4")]
@@ -638,7 +690,7 @@ pub(super) enum Outcome {
     TargetNotApplied(()),
     #[prost(message, tag = "12")]
     TargetForgotten(()),
-    /// The revisions before and after the request.
+    /// The key-value store has applied the request. Contains the revisions before and after it.
     #[prost(message, tag = "13")]
     Keys(Span),
     #[prost(uint32, tag = "14")]
@@ -657,14 +709,15 @@ pub(super) struct Span {
     last: u64,
 }
 
-/// The body of all messages with which a node reaches the leader through a third node, its relay.
-/// The frame that a `Carry` message forwards is the payload.
+/// The body of all relay messages. A node that cannot reach the leader uses them to communicate
+/// through a third node, its relay. In a `Carry` message, the payload is the frame to forward.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Relay {
-    /// The leader for `Offer` and `Route`, or the receiver of the forwarded frame for `Carry`.
+    /// In a `Carry` message, the receiver of the forwarded frame. In the messages that set up a
+    /// relay (`Offer` and `Route`), the leader to be reached.
     #[prost(uint32, tag = "1")]
     pub(super) to: u32,
-    /// For `Route`, the node that requests the route.
+    /// In a `Route` message, the node whose messages the leader must send through the relay.
     #[prost(uint32, tag = "2")]
     pub(super) node: u32,
     /// For `Carry`, the length of the forwarded frame.
@@ -672,7 +725,8 @@ pub(super) struct Relay {
     pub(super) length: u32,
 }
 
-/// Commands that a proposer returns to their gateway, because it refused or abandoned them.
+/// Commands that a proposer hands back to the gateway that submitted them. The proposer has either
+/// refused them, or stopped leading before it knew their outcome.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ReturnedCommands {
     #[prost(uint32, tag = "1")]
@@ -683,6 +737,7 @@ pub(super) struct ReturnedCommands {
     /// The ids of the commands.
     #[prost(message, repeated, tag = "3")]
     pub(super) names: Vec<CommandId>,
+    /// Why the proposer returns the commands.
     #[prost(oneof = "RejectReason", tags = "4, 5, 6, 7, 8")]
     pub(super) reason: Option<RejectReason>,
     /// If set, the reason is `TooLarge`. Older binaries skip this field, and read `Busy` in
@@ -695,6 +750,7 @@ pub(super) struct ReturnedCommands {
     pub(super) has_no_space: bool,
 }
 
+/// Why a proposer has not proposed the submitted commands.
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum RejectReason {
     #[prost(message, tag = "4")]
@@ -709,8 +765,10 @@ pub(super) enum RejectReason {
     OldPrograms(()),
 }
 
+/// The proposer has refused the commands because it is not the leader.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct NotLeader {
+    /// The id of the leader, if the proposer knows it.
     #[prost(uint32, optional, tag = "1")]
     leader: Option<u32>,
 }
@@ -729,6 +787,7 @@ pub(super) struct NoQuorum {
     missing: Vec<u32>,
 }
 
+/// The proposer has refused the commands because the acceptors' journals are full.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct JournalFull {
     /// The ids of the learners that must catch up before the journals can be trimmed.
