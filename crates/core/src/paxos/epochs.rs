@@ -79,7 +79,8 @@ impl EpochDiscovery {
     /// The epoch may have no quorum without these acceptors, and there may be no proposer or
     /// learner left that could inform them.
     pub(super) fn announcements_for_late_acceptors(&self, cluster: &str) -> Vec<Outbound> {
-        // Acceptors join the first epoch through `Form`, so only later epochs are announced.
+        // Only epochs after the first are announced. Acceptors join the first epoch when the
+        // cluster is formed, through the message `Form`.
         let Some(epoch) = self.newest_reported_epoch(cluster).filter(|epoch| epoch.number() > 1)
         else {
             return Vec::new();

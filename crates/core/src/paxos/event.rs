@@ -29,7 +29,7 @@ pub enum Event {
         /// An acceptor that has joined another epoch than this node.
         acceptor: AcceptorId,
     },
-    /// A learner was restored from another backup than the cluster.
+    /// A learner was restored from a backup that is not the one with which the cluster began.
     RestoredUnlike {
         /// The learner.
         learner: LearnerId,
@@ -434,6 +434,7 @@ impl fmt::Display for Event {
 }
 
 impl Description<'_> {
+    /// Returns the name of the node, or its role and id if the name is unknown.
     fn node_name(&self, role: &str, id: NodeId) -> String {
         self.names.get(&id).cloned().unwrap_or_else(|| format!("{role} {id}"))
     }
@@ -446,6 +447,7 @@ impl Description<'_> {
         self.node_name("proposer", id.node())
     }
 
+    /// Writes the text for a proposer that has stopped leading, with the cause.
     fn write_step_down(
         &self,
         f: &mut fmt::Formatter<'_>,

@@ -25,9 +25,9 @@ pub struct KnownFile {
     /// The proposers, acceptors and learners that the configuration file lists.
     pub(in crate::paxos) listed: Listing,
     pub(in crate::paxos) record: Option<FileRecord>,
-    /// The nodes that the configuration file listed when this proposer started, if the listed
-    /// proposers have changed since. Until the log has recorded a file, those earlier proposers
-    /// must confirm an edit.
+    /// The nodes that the configuration file listed when this proposer started. Set only if the
+    /// listed proposers have changed since. Until the log has recorded a configuration, a majority
+    /// of the proposers in this listing must confirm an edit.
     pub(in crate::paxos) listing_at_start: Option<Listing>,
 }
 
@@ -41,8 +41,8 @@ pub struct FilePlan {
     /// but they do not report the new one. Empty if they are a minority, which cannot block the
     /// edit.
     pub unconfirmed_by: BTreeSet<NodeId>,
-    /// The configured nodes to record in the log with the change, as the last applied
-    /// configuration.
+    /// The nodes of the configuration file. They are written to the log together with the change,
+    /// to record which configuration was last applied.
     pub(in crate::paxos) record: Option<Listing>,
     /// The number of the epoch for which the plan was made.
     pub(in crate::paxos) epoch: u64,
@@ -98,13 +98,15 @@ impl KnownFile {
         let own_report = self.report();
         let disagrees =
             |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
-        // If the log has recorded no configuration file, or one that equals ours, the comparison
-        // shows no edit. Then only an edit that a running proposer has observed can apply.
+        // Compare our configuration file with the version that the log has recorded. If there is no
+        // record, or the two are equal, the only possible change is `seen`: an edit that proposers
+        // have observed while running.
         let Some(recorded) =
             self.recorded_listing(&present).filter(|listing| *listing != self.listed)
         else {
-            // Ignore the proposers that the current file lists. The edit waits for them anyway, and
-            // those with an older binary would never publish this report.
+            // Here, a proposer counts as disagreeing only if the current configuration file no
+            // longer lists it. The edit waits for the listed proposers anyway, and those with an
+            // older binary would never publish the report that `disagrees` checks.
             let disagrees = |node: &NodeId| disagrees(node) && !others.proposers.contains(node);
             let first = self.listing_at_start.filter(|_| self.record.is_none());
             let unconfirmed_by = first
@@ -117,9 +119,9 @@ impl KnownFile {
         let waits_for = others.proposers.iter().copied().filter(disagrees);
         let waits_for = waits_for.chain(added.filter(|node| !others.up.contains(node)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
-        // A minority of proposers with an old or wrong configuration file must not even change
-        // which proposers the log records. Otherwise that minority could confirm its next edit
-        // alone.
+        // Require a majority of the recorded proposers to report the same configuration file, even
+        // if only the list of proposers changes. Otherwise a minority with an old or wrong file
+        // could record itself as all the proposers, and then confirm its next edit alone.
         let mut unconfirmed_by = proposers_blocking_majority(recorded, &present, disagrees);
         let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
         if is_trusted || planted(Bug::FollowWithoutMajority) {
@@ -130,8 +132,9 @@ impl KnownFile {
         let record = Some(self.listed);
         let epoch = epoch.number();
         let full_plan = FilePlan { edit, unconfirmed_by, record, epoch, based_on: *self };
-        // The full plan may contain an older edit that stays blocked for long. If only the newly
-        // observed edit is ready, apply that one first.
+        // `full_plan` applies every difference from the recorded configuration file, and an older
+        // difference may block it for a long time. If only the newly observed edit (`seen_plan`) is
+        // ready, apply that edit first.
         Some(seen_plan.filter(|plan| plan.is_ready() && !full_plan.is_ready()).unwrap_or(full_plan))
     }
 
@@ -249,7 +252,8 @@ fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId
         NodeId::new(id.into())
             .is_ok_and(|node| recorded.role_of(node) == Some(role) && !is_member(present, node))
     };
-    // The four nodes of a machine have consecutive ids, and its proposer has the first.
+    // The four nodes of a machine (proposer, acceptor, learner and client node) have consecutive
+    // ids, and the proposer has the first.
     let has_left =
         |id| id % 4 == 1 && is_removed(id + 1, Role::Acceptor) && is_removed(id + 2, Role::Learner);
     let all = recorded.with_role(Role::Proposer);

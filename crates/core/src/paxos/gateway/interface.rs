@@ -108,7 +108,7 @@ impl WriteResult {
     }
 }
 
-/// There are too many open commands.
+/// The error for a gateway that already has the maximum number of commands without a known outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} commands are already in flight; wait for some to finish")]
 pub struct InFlightError(pub usize);
@@ -116,7 +116,7 @@ pub struct InFlightError(pub usize);
 /// The state of a gateway, for status pages and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayStatus {
-    /// Number of open commands.
+    /// The number of commands whose outcome is not known yet.
     pub in_flight: usize,
     /// The ballot of the current leader, if known.
     pub leader: Option<Ballot>,

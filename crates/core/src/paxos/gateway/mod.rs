@@ -62,13 +62,15 @@ enum CommandPurpose {
     },
 }
 
-/// An open command: one whose outcome the gateway does not know yet.
+/// An open command: a command whose outcome the gateway does not know yet.
 #[derive(Debug, Clone)]
 struct OpenCommand {
     /// The session in which the command is sent. It changes if the first session is replaced or
     /// evicted.
     session: SessionId,
+    /// What the command asks the state machine to do.
     operation: Operation,
+    /// Who waits for the outcome: a caller, or the gateway itself.
     purpose: CommandPurpose,
     /// The attempts that were not refused, each as proposer and message number. Any of them may
     /// have been proposed, so the command is certainly not applied only while this set is empty. At
@@ -108,20 +110,26 @@ enum SessionState {
 #[derive(Debug, Clone)]
 pub struct Gateway {
     config: GatewayConfig,
+    /// The session in which new commands are sent. Learners recognize repeated commands by their
+    /// session and sequence number.
     session: SessionId,
+    /// Whether `session` is open yet. Commands are sent only in an open session.
     session_state: SessionState,
     /// The lowest sequence number that the next command can get. It continues across sessions.
     next_sequence: Sequence,
-    /// Whether sequence numbers come from the clock, so that a virtual machine that is reverted to
-    /// a snapshot does not reuse them.
+    /// Whether sequence numbers come from the clock instead of a counter. If the gateway's virtual
+    /// machine is reverted to a snapshot, a counter would repeat earlier numbers.
     takes_sequences_from_clock: bool,
     /// The number of the next `Submit`. A proposer takes each number at most once, so a refusal
     /// proves that the attempt will never be proposed.
     next_message_number: u64,
+    /// The leader's epoch, once a leader has announced itself.
     epoch: Option<EpochId>,
+    /// All proposers, from the configuration and gossip.
     proposers: BTreeSet<ProposerId>,
     /// The nodes to which a link is up.
     links_up: BTreeSet<NodeId>,
+    /// The ballot of the current leader, if known.
     leader: Option<Ballot>,
     /// Counts the attempts without a known leader, which go to the proposers in round-robin order.
     proposer_round_robin: usize,
@@ -298,8 +306,9 @@ impl Gateway {
                     self.record_overload_if_held(now, sequence);
                     self.give_up(now, sequence, out);
                 }
-                // No attempt is outstanding, so the command is certainly not applied. An attempt
-                // this late would probably turn that into an unknown outcome.
+                // The deadline is near, so do not send the command again. No attempt can still be
+                // chosen, so the caller can be told "not applied". After a new attempt, the outcome
+                // would probably be unknown at the deadline.
                 CommandPurpose::Caller { deadline }
                     if request.retry_at <= now
                         && request.outstanding_attempts.is_empty()
@@ -447,6 +456,7 @@ impl Gateway {
         out.push(Effect::Send(Outbound::Proposer(to, submit)));
     }
 
+    /// Handles a message from the node `from`, which is in `epoch`.
     fn receive(
         &mut self,
         now: Instant,
@@ -512,6 +522,7 @@ impl Gateway {
         }
     }
 
+    /// Handles a proposer's announcement that it leads with `ballot`.
     fn on_leading(&mut self, ballot: Ballot) {
         // The leader repeats its announcement with every heartbeat, and a former leader may not
         // know yet that it was replaced.
@@ -524,8 +535,8 @@ impl Gateway {
         self.resend_all();
     }
 
-    /// Records why `proposer` returned commands, and forgets it as the leader if the `reason` shows
-    /// that it no longer leads.
+    /// Handles commands that `proposer` has refused or abandoned. Records the `reason`, and forgets
+    /// `proposer` as the leader if the reason shows that it no longer leads.
     fn on_commands_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
         // Only a leader gives these reasons, so they show that the proposer still leads.
@@ -580,6 +591,7 @@ impl Gateway {
         true
     }
 
+    /// Handles a broken link. If `node` is the leader, forgets it and retries all commands soon.
     fn on_link_down(&mut self, now: Instant, node: NodeId) {
         self.links_up.remove(&node);
         if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
@@ -682,9 +694,9 @@ impl Gateway {
         self.unsent_commands.insert(sequence);
     }
 
-    /// Returns a result to a caller whose deadline has passed: "not applied" if no attempt is
-    /// outstanding. Otherwise the result is "unknown", and a cancellation is submitted to settle
-    /// it.
+    /// Returns a result to a caller whose deadline has passed. The result is "not applied" if no
+    /// attempt can still be chosen. Otherwise it is "unknown", and the gateway submits a
+    /// cancellation to make the outcome final.
     fn give_up(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
         // A write that flow control still holds back was never sent, so no proposer has refused it.
         let is_held = self.leader.is_some() && self.held_writes.contains(&sequence);

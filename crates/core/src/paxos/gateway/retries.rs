@@ -19,8 +19,9 @@ impl Gateway {
     pub(super) fn next_retry_at(&self, now: Instant, sequence: Sequence) -> Instant {
         let retry = self.config.settings.retry;
         now + match self.open_commands.get(&sequence) {
-            // Each retry replaces the session, which makes a late reply useless. Double the wait
-            // each time, so that a slow cluster can eventually reply in time.
+            // The command that opens a session is retried with a new session id, so a late reply to
+            // the previous attempt is useless. Double the wait each time, so that a slow cluster
+            // can eventually reply in time.
             _ if sequence == OPEN_SESSION_SEQUENCE => self.session_open_backoff.wait(retry),
             Some(request) if request.payload_bytes > RETRY_BACKOFF_ABOVE_BYTES => {
                 Backoff::<4>::after(request.outstanding_attempts.len()).wait(retry)
@@ -50,6 +51,7 @@ impl Gateway {
         self.schedule_retry_at(sequence, now + self.config.settings.retry / 8);
     }
 
+    /// Schedules a retry after a short pause for every command that has no outcome yet.
     pub(super) fn retry_all_soon(&mut self, now: Instant) {
         let all: Vec<Sequence> = self.open_commands.keys().copied().collect();
         for sequence in all {

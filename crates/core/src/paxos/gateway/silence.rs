@@ -40,8 +40,9 @@ pub(super) struct LeaderSilence {
     check_interval: Duration,
     /// When the next check is due. `None` until the election timeout is known.
     pub(super) check_at: Option<Instant>,
-    /// Checks since the last sign of a leader.
+    /// The number of periodic checks since a leader was last heard.
     checks_without_leader: u32,
+    /// Whether the gateway has heard from a leader since it started.
     has_seen_leader: bool,
     /// The leader that this node reaches through a relay, if any.
     relayed_leader: Option<NodeId>,
@@ -99,8 +100,8 @@ impl Gateway {
         self.is_cut_off() && !is_starting && !planted(Bug::WaitWhileCutOff)
     }
 
-    /// Handles a heartbeat of `leader`. The heartbeat ends the silence only if the gateway can also
-    /// send to that leader.
+    /// Handles a heartbeat of `leader`. The heartbeat resets the time without a leader, but only if
+    /// the gateway can also send to that leader.
     pub(super) fn on_heartbeat(&mut self, now: Instant, leader: NodeId) {
         let can_be_reached =
             self.links_up.contains(&leader) || self.silence.relayed_leader == Some(leader);

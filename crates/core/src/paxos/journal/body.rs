@@ -24,6 +24,7 @@ pub(super) struct Body {
 }
 
 impl Body {
+    /// Returns the size of the payload, in bytes.
     pub(super) fn len(&self) -> usize {
         self.copied_bytes.len() + self.shared_bytes
     }
@@ -34,6 +35,7 @@ impl Body {
         self.shared_bytes = 0;
     }
 
+    /// Encodes and appends `record`. A large batch of commands is shared instead of copied.
     pub(super) fn push(&mut self, record: &Record) {
         let Some(batch) = frame::push_without_commands(&mut self.copied_bytes, record) else {
             return;

@@ -42,12 +42,13 @@ pub(super) const MAGIC: [u8; 4] = [0xFF, b'P', b'X', 0xFE];
 /// The size of each read when a whole segment is scanned, in bytes.
 pub(super) const SCAN_READ_BYTES: usize = 1 << 20;
 
-/// The version of the frame layout. From format version 8 on, the journal's random salt takes its
-/// place in the header. This is not the cluster's format version.
+/// The version of the frame layout, which is stored in each header. It is not the cluster's format
+/// version. Once the cluster uses format version 8, this header field holds part of the journal's
+/// random number (the salt) instead.
 const LAYOUT_VERSION: u32 = 1;
-/// The bit that is set in every salt, the random number that marks a journal's own headers. The
-/// salt shares a header field with the layout version, and this bit shows which of the two the
-/// field holds.
+/// The highest bit, which is set in every salt. A salt is the random number that identifies a
+/// journal's own headers. One header field holds either the layout version or part of the salt, and
+/// this bit tells a reader which.
 const SALT_MARKER_BIT: u64 = 1 << 63;
 /// The mask for the lower 32 bits of a number.
 const LOWER_32_BITS_MASK: u64 = 0xffff_ffff;
@@ -83,7 +84,9 @@ impl Salt {
 /// accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpectedBatch {
+    /// The number of the segment.
     pub(super) generation: Generation,
+    /// The number of the batch in the journal.
     pub(super) sequence: Option<u64>,
     /// The random number that the journal writes into each header.
     pub(super) salt: Option<Salt>,
@@ -110,8 +113,11 @@ impl ExpectedBatch {
 /// A complete frame with a correct checksum.
 #[derive(Debug)]
 pub(super) struct ValidFrame {
+    /// The header fields that identify the frame's journal, segment and batch number.
     pub(super) stamp: FrameStamp,
+    /// The version of the frame layout, or the upper half of the journal's random number (salt).
     version: u32,
+    /// The encoded records, each preceded by its length.
     payload: Bytes,
     /// The offset of the next frame in the segment.
     pub(super) end: u64,
@@ -148,7 +154,8 @@ pub(super) enum PayloadError {
     Record(#[from] RecordError),
 }
 
-/// The size of a frame with `payload` bytes of payload, without the zeros after it.
+/// Returns the size of a frame with `payload` bytes of payload, without the zeros that are written
+/// after a frame to mark the end of the data.
 pub(super) const fn frame_bytes(payload: usize) -> usize {
     (HEADER_BYTES + payload).next_multiple_of(ALIGNMENT)
 }
@@ -214,9 +221,13 @@ pub(super) fn header_of(payload: &[&[u8]], stamp: FrameStamp) -> [u8; HEADER_BYT
 
 /// A header whose checksum is not checked yet.
 struct Header {
+    /// The CRC-32C of the rest of the header and the payload.
     crc: u32,
+    /// The length of the payload, in bytes.
     length: u32,
+    /// The version of the frame layout, or the upper half of the journal's random number (salt).
     version: u32,
+    /// The fields that identify the frame's journal, segment and batch number.
     stamp: FrameStamp,
 }
 
@@ -328,8 +339,8 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
         }))
     }
 
-    /// Returns the stamp in the header at `offset` without verifying the checksum. `None` if there
-    /// is no header.
+    /// Returns the identifying fields (segment and batch number) of the header at `offset`, without
+    /// verifying the checksum. `None` if there is no header.
     pub(super) fn unverified_stamp_at(
         &mut self,
         offset: u64,
@@ -377,8 +388,8 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
         loop {
             let chunk = self.get(offset, self.read_bytes_min)?;
             for (offset, word) in (offset..).step_by(ALIGNMENT).zip(chunk.chunks(ALIGNMENT)) {
-                // Check the stamp before the checksum. A client's value can contain many fake
-                // headers, and each could claim megabytes to read and checksum.
+                // Check the header's identifying fields before the checksum. A client's value can
+                // contain many fake headers, and each could claim megabytes to read and checksum.
                 let is_ours = |stamp| expected.could_match(stamp, extra_distance + offset - from);
                 if !word.starts_with(&MAGIC)
                     || !self.unverified_stamp_at(offset)?.is_some_and(is_ours)

@@ -77,8 +77,8 @@ impl BadSectors {
     }
 }
 
-/// Returns whether a file of length `bytes` is as long as a segment and its end mark of eight
-/// bytes.
+/// Returns whether a file of length `bytes` is complete: as long as a segment, plus the marker of
+/// eight bytes that ends each segment file.
 pub(super) fn has_full_length(storage: &impl Storage, bytes: u64) -> bool {
     bytes == storage.segment_bytes() + to_u64(ALIGNMENT)
 }
@@ -100,8 +100,8 @@ pub(super) fn first_needed_segment(storage: &impl Storage) -> Generation {
     Generation::FIRST
 }
 
-/// Returns the summary at the start of a segment. `None` if it cannot be read, or is left over from
-/// an earlier use of the file.
+/// Returns the summary record with which a segment begins. `None` if the record cannot be read, or
+/// is left over from an earlier use of the file.
 fn read_segment_summary(storage: &impl Storage, generation: Generation) -> Option<Summary> {
     let read = |offset, length| storage.read(generation, offset, length);
     let FrameScanResult::ValidFrame(first) =

@@ -27,6 +27,7 @@ impl Segment {
     }
 }
 
+/// A journal's storage in memory, for tests. It can simulate crashes and failed syncs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemoryStorage {
     pub(crate) segment_bytes: usize,
@@ -72,6 +73,7 @@ impl MemoryStorage {
         torn
     }
 
+    /// Returns the synced bytes of a segment, so that a test can damage them.
     pub(crate) fn bytes_of(&mut self, generation: u64) -> &mut Vec<u8> {
         &mut self.segments.get_mut(&Generation::new(generation)).unwrap().durable
     }

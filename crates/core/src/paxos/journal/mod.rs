@@ -200,6 +200,7 @@ impl JournalError {
 /// ```
 #[must_use = "only a commit releases the reply"]
 pub struct Pending<T> {
+    /// The record that must be durable before the reply is sent, if the reply needs one.
     record: Option<Record>,
     reply: T,
 }
@@ -334,6 +335,7 @@ struct StagedRecord {
 }
 
 impl StagedRecord {
+    /// Describes `record`, whose encoding ends at the offset `end` in the commit's payload.
     fn of(record: &Record, end: usize) -> Self {
         let (vote_slot, entry_slot_and_index) = match record {
             Record::Vote { slot, .. } => (*slot, None),
@@ -616,16 +618,17 @@ impl<S: Storage> Journal<S> {
         Ok(end)
     }
 
-    /// Returns the segments that are no longer needed to the storage, the oldest first. They are
-    /// the segments before `retention_floor`.
+    /// Hands the segments before `retention_floor`, which are no longer needed, to the storage for
+    /// reuse or deletion. The oldest segment goes first.
     fn retire_released_segments(&mut self) -> Result<(), JournalError> {
         let released =
             self.segments.partition_point(|(generation, _)| *generation < self.retention_floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
             self.first_sequence_by_segment.remove(&generation);
-            // Reuse a file only if batch headers carry the journal's random salt. Otherwise the
-            // bytes of an old value in the file could be mistaken for a batch.
+            // Reuse a file only if batch headers carry the journal's salt, a random number that
+            // clients cannot know. Otherwise an old client value in the file could be mistaken for
+            // a batch.
             let may_reuse = self.salt.is_some() && Some(generation) > self.newest_damaged_segment;
             let release = if may_reuse { S::retire } else { S::discard };
             release(&mut self.storage, generation)
@@ -667,12 +670,12 @@ impl<S: Storage> Journal<S> {
             .max(from)
     }
 
-    /// Returns the offset in the body at which the staged record with this index begins.
+    /// Returns the offset in `body` at which the current commit's record with this index begins.
     fn staged_record_start(&self, staged: usize) -> usize {
         staged.checked_sub(1).map_or(0, |before| self.staged_record_end(before))
     }
 
-    /// Returns the offset in the body at which the staged record with this index ends.
+    /// Returns the offset in `body` at which the current commit's record with this index ends.
     fn staged_record_end(&self, staged: usize) -> usize {
         self.staged.get(staged).map_or(self.body.len(), |staged| staged.end)
     }
@@ -684,8 +687,9 @@ fn free_payload_bytes(segment_bytes: u64, offset: u64) -> usize {
     (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER_BYTES)
 }
 
-/// The summary for a new segment, computed on first use. Most commits need no summary, and the
-/// caller's function runs at most once for each commit.
+/// The summary of the owner's state, which is the first record of a new segment. It is computed on
+/// first use, because most commits begin no segment. The caller's function runs at most once for
+/// each commit.
 enum LazySummary<F> {
     NotComputed(Option<F>),
     Computed(Box<Summary>),
@@ -713,9 +717,10 @@ impl<F: FnOnce() -> Summary> LazySummary<F> {
     }
 }
 
-/// Encodes `records` as one batch of a value file, in which a learner keeps the list values of
-/// deleted slots. Such a file is read like a segment, but written all at once, so its batch headers
-/// need neither a sequence number nor a random salt.
+/// Encodes `records` as one batch of a value file. When a learner deletes old slots, it first
+/// copies the values that they appended to the list into such a file. A value file is read like a
+/// segment. But it is written all at once, so its batch headers need no sequence number, and no
+/// random marker (salt) to tell them from stale data.
 pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     let mut batch = BytesMut::new();
     frame::reserve_header(&mut batch);
@@ -759,8 +764,9 @@ pub fn find_batch(
         .map_err(JournalError::storage("read a batch", position))?;
     let valid_frame = match found {
         FrameScanResult::ValidFrame(valid_frame) => valid_frame,
-        // A value file has at least one batch, and no zeros after its last batch. So a blank header
-        // is damage, unless the file really ends here.
+        // A value file (a learner's archive of old values) has at least one batch, and ends
+        // directly after its last batch. So a blank header is damage, unless the file really ends
+        // here.
         FrameScanResult::Blank
             if ValueFile::number_of(position.generation).is_some()
                 && (position.offset == 0

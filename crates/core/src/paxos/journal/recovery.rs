@@ -78,7 +78,8 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Opens the journal of an acceptor like [`Journal::open`], but tolerates
-    /// [harmless](super::harmless) damage. Such damage must not cost the acceptor its identity.
+    /// [harmless](super::harmless) damage, which has lost no data. An acceptor that cannot open its
+    /// journal must stop voting under its identity, and such damage does not justify that.
     pub(crate) fn open_for_acceptor(
         storage: S,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
@@ -133,13 +134,14 @@ impl<S: Storage> Journal<S> {
         let oldest_needed_segment =
             retention_floor.max(first_needed_segment.unwrap_or(retention_floor));
         if generations.first().is_some_and(|first| *first > oldest_needed_segment) {
-            // The journal deletes a file only after a durable batch has released it. So this file
-            // disappeared for another reason.
+            // The oldest needed segment is missing. The journal deletes a segment only after a
+            // durable batch has marked it as unneeded, so this one was lost.
             return Err(JournalError::Missing { segment: oldest_needed_segment });
         }
         if let Some((_, SegmentInfo { summary, .. })) = state.segments.first().cloned() {
-            // The unread segments stay in the list until a durable batch releases them. Their own
-            // summaries are unknown, so they borrow the first summary that was read.
+            // Recovery has skipped the oldest segments, whose votes are all trimmed. Keep them in
+            // `state.segments` until a commit marks them as unneeded. Their summary records were
+            // not read, so use that of the first segment that was read.
             let unread =
                 trimmed_segments.iter().map(|old| (*old, SegmentInfo::new(summary.clone())));
             state.segments.splice(..0, unread);
@@ -206,7 +208,8 @@ fn check_not_truncated<S: Storage>(
             .map_err(JournalError::storage(ACT_GET_SEGMENT_SIZE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
-            // The file has its full length, so only its end mark is damaged and no batch is lost.
+            // The storage reports the segment as truncated, but the file has its full length. So
+            // only the marker at the end of the file is damaged, and no batch is lost.
             Extent::Cut(bytes)
                 if tolerates_harmless_damage && harmless::has_full_length(storage, bytes) =>
             {
@@ -224,6 +227,7 @@ fn check_not_truncated<S: Storage>(
 /// The state after the batches that were read so far, against which the next batch is checked.
 #[derive(Debug, Default)]
 struct ReplayState {
+    /// The segments in which a batch was read, in ascending order.
     segments: Vec<(Generation, SegmentInfo)>,
     /// The sequence number of the last batch that was read.
     sequence: Option<u64>,
@@ -236,11 +240,11 @@ struct ReplayState {
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
     first_sequence_by_segment: BTreeMap<Generation, u64>,
-    /// The highest promise in a record.
+    /// The highest promised ballot in the records that were read, other than the summaries.
     promised: Option<Ballot>,
-    /// The highest promise in a summary. A summary describes the state after its commit, so it can
-    /// have a higher promise than records that follow it. Records are therefore not compared with
-    /// this ballot.
+    /// The highest promised ballot in a summary, the record that begins each segment. A summary
+    /// describes the state at the end of its commit, so the records after it can have lower
+    /// ballots. They are therefore not compared with this ballot.
     summary_promised: Option<Ballot>,
 }
 
@@ -348,6 +352,7 @@ impl ReplayState {
 
 /// Where the good batches of a segment end.
 struct EndOfBatches {
+    /// The position directly after the last good batch.
     position: Position,
     /// Why the bytes at `position` are not a batch. `None` if the segment ends cleanly there.
     bad_frame_reason: Option<&'static str>,
@@ -359,7 +364,9 @@ struct EndOfBatches {
 struct Replay<V> {
     /// The callback that receives each replayed record.
     visit: V,
+    /// The facts from the batches so far, against which the next batch is checked.
     state: ReplayState,
+    /// Statistics on what was read and repaired so far.
     recovery: Recovery,
     /// Whether bad sectors after the readable end of a segment's batches are tolerated.
     tolerates_harmless_damage: bool,
@@ -478,8 +485,10 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
                 {
                     break None;
                 }
-                // A crash lost the zeros after the last batch, and exposed an old value that looks
-                // like a frame.
+                // This frame was never a batch of this journal. Segment files are reused, so each
+                // write appends zeros to separate its batch from the file's old contents. If a
+                // crash keeps the batch but not the zeros, the old contents follow directly. They
+                // may include a client's value that looks like a valid frame.
                 FrameScanResult::ValidFrame(valid_frame)
                     if self.state.is_frame_inside_value(position, &valid_frame) =>
                 {
@@ -555,6 +564,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     }
 }
 
+/// Returns a function that reads from the segment `generation`, given an offset and a length.
 fn segment_read_fn<S: Storage>(
     storage: &S,
     generation: Generation,

@@ -17,6 +17,7 @@ use crate::paxos::codec::record::Record;
 /// scrubber) verifies that the file still reaches this point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
+    /// The number of the segment.
     pub(crate) generation: Generation,
     /// The sequence number of the last batch in the segment.
     pub(super) last_batch_sequence: u64,
@@ -34,8 +35,9 @@ impl SegmentEnd {
             .find(|batch| batch.stamp.sequence == self.last_batch_sequence)
             .filter(|last| last.stamp.salt.is_none() || last.stamp.salt == self.salt)
             .is_some_and(|last| {
-                // Recovery would refuse a bad frame after the last batch of a closed segment. In
-                // the open segment, such a frame may be a write in progress.
+                // If a later segment exists, a bad frame after the last batch is damage, which
+                // recovery would refuse. In the newest segment, such a frame may be a write in
+                // progress.
                 !self.is_closed
                     || !matches!(
                         frame_reader_of(file).read_frame_at(last.end),
@@ -93,8 +95,8 @@ impl Salvaged {
         leading_intact_batches(file, generation).next()?.stamp.salt
     }
 
-    /// Extracts the intact records of a value file that may be damaged. Its values are JSON, which
-    /// cannot look like a batch header. So no random salt is needed to recognize the real headers.
+    /// Extracts the intact records of a value file that may be damaged. Such a file holds only JSON
+    /// values, which cannot look like a batch header. So every header that is found in it is real.
     pub(crate) fn of_value_file(file: &Bytes, generation: Generation) -> Self {
         Self::read(file, generation, None, true)
     }
@@ -124,9 +126,9 @@ impl Salvaged {
                 offset = next;
                 continue;
             }
-            // Only a search can find the next frame. Unless the headers carry the journal's random
-            // salt, the search could hit a forged frame inside a value, so give up the rest of the
-            // file.
+            // The next frame can only be found by searching for a header. A client's value can
+            // imitate a header, unless real headers carry a secret random number (the salt).
+            // Without that protection, give up the rest of the file.
             if found.salt.is_none() && !has_only_json {
                 return found;
             }
@@ -158,6 +160,7 @@ fn leading_intact_batches(
     })
 }
 
+/// Returns a reader for the frames of a file that is already in memory.
 fn frame_reader_of(
     file: &Bytes,
 ) -> FrameReader<impl FnMut(u64, usize) -> Result<Bytes, StorageError>> {

@@ -24,6 +24,7 @@ impl<S: Storage> Journal<S> {
         }
     }
 
+    /// Returns the random number that the journal writes into each batch header, if it has one.
     pub(crate) const fn salt(&self) -> Option<Salt> {
         self.salt
     }
@@ -80,9 +81,9 @@ impl<S: Storage> Journal<S> {
             && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RECORD_SPACE_DIVISOR)
     }
 
-    /// Returns the state to report when the disk is low on free space: `Short` as long as half a
-    /// segment can still be written, and `Exhausted` after that. The next segment's file is
-    /// allocated in advance, so no other process can take that space.
+    /// Returns how severe a shortage of disk space is: `Short` as long as half a segment can still
+    /// be written, and `Exhausted` after that. Call this when the disk is low on free space. The
+    /// next segment's file is allocated in advance, so no other process can take that space.
     pub(crate) fn space_in_reserve(&mut self) -> Space {
         if self.has_space(self.segment_bytes() / 2) { Space::Short } else { Space::Exhausted }
     }
@@ -93,8 +94,8 @@ impl<S: Storage> Journal<S> {
         self.oldest_needed_segment > self.retention_floor
     }
 
-    /// Returns the current end of each needed segment, for the background check for damage to
-    /// verify.
+    /// Returns how far each needed segment is written now. The background check for damage later
+    /// verifies that each file still reaches that point.
     pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
         self.first_sequence_by_segment.range(self.oldest_needed_segment..).map(
             |(&generation, _)| {

@@ -33,6 +33,7 @@ pub(super) struct StateAudit {
     hash_requests: BTreeMap<LearnerId, Slot>,
     /// The current comparison of state hashes, until its result is known.
     round: Option<AuditRound>,
+    /// When to begin the next comparison of state hashes.
     next_round_at: Instant,
     /// A learner whose state differs from this learner's, while no majority agrees with this
     /// learner. `None` unless the state is disputed.
@@ -45,13 +46,14 @@ struct AuditRound {
     slot: Slot,
     /// The highest index in the list of values at `slot`, for reporting a mismatch.
     index: Index,
+    /// This learner's state hash after `slot`.
     own_hash: u128,
     /// The hashes that have arrived, including this learner's own if the epoch lists it.
     hashes: BTreeMap<LearnerId, u128>,
 }
 
-/// The result of an audit round in which another learner had a different state, and no majority
-/// agreed with this learner.
+/// The result of a comparison of state hashes in which another learner had a different state, and
+/// no majority agreed with this learner.
 #[derive(Debug, Clone, Copy)]
 struct Dispute {
     /// A learner whose hash differs.
@@ -76,9 +78,10 @@ impl StateAudit {
         self.disagreeing_learner.is_some()
     }
 
-    /// Whether `learner` may get a copy of this learner's state. While the state is disputed, it
-    /// may be wrong, and a copy would give it a majority. So only the disagreeing learner may get a
-    /// copy: if that learner asks for one, it has lost its own state anyway.
+    /// Whether `learner` may get a copy of this learner's state. While the learners' state hashes
+    /// disagree and none has a majority, this state may be wrong. Copying it could create a
+    /// majority for the wrong state. So only the disagreeing learner may get a copy: if it asks for
+    /// one, it has lost its own state anyway.
     pub(super) fn may_send_state_to(&self, learner: LearnerId) -> bool {
         self.disagreeing_learner.is_none_or(|disagreeing_learner| disagreeing_learner == learner)
     }
@@ -148,8 +151,8 @@ impl StateAudit {
     /// nothing can be concluded yet.
     fn conclude_round(&mut self, epoch: &Epoch, is_timed_out: bool) -> Option<Dispute> {
         let AuditRound { index, own_hash, hashes, .. } = self.round.as_ref()?;
-        // Learners that the epoch does not list may audit themselves, but their hashes do not
-        // count.
+        // A learner that the epoch does not list may compare its own hash with the others. But its
+        // hash is not counted towards a majority.
         let counted = || hashes.iter().filter(|(learner, _)| epoch.learners.contains(learner));
         let has_majority = |hash| {
             counted().filter(|(_, other)| *other == hash).count() >= epoch.learner_majority()
@@ -162,8 +165,8 @@ impl StateAudit {
             self.round = None;
             return None;
         }
-        // Unless a majority already has another hash, a missing reply may still give this learner's
-        // hash a majority.
+        // Wait for the missing replies, because they may still give this learner's hash a majority.
+        // Waiting is pointless only if another hash has a majority already.
         let is_complete = is_timed_out || counted().count() == epoch.learners.len();
         let differing = counted().find(|(_, hash)| *hash != own_hash);
         let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;

@@ -11,7 +11,9 @@ use crate::types::{AcceptorId, Index, LearnerId, ProposerId, Slot};
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) config: LearnerConfig,
+    /// The other nodes, according to the configuration and gossip.
     pub(super) peers: Peers,
+    /// What is durable, deleted or damaged in the learner's files.
     pub(super) disk: Disk,
     /// Whether the parts of an incoming snapshot are stored on disk and installed by the learner's
     /// caller, instead of being collected in memory.
@@ -78,6 +80,7 @@ impl Context {
 }
 
 impl Disk {
+    /// Records that every slot through `slot` is synced to disk.
     pub(super) fn on_durable(&mut self, slot: Slot) {
         self.durable_slot = self.durable_slot.max(slot);
     }

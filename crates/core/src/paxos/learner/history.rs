@@ -54,6 +54,7 @@ impl HistoryCompactor {
         self.revisions_max = revisions;
     }
 
+    /// Returns when to free more memory of compacted history. `None` if there is nothing to free.
     #[inline]
     pub(super) const fn deadline(&self) -> Option<Instant> {
         self.free_memory_at

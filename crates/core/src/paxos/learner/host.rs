@@ -66,9 +66,9 @@ impl Learner {
 
     // The network.
 
-    /// Reports that a long message to this process has been arriving for `span`, and is still
-    /// incomplete. Call this before [`Learner::tick`]. If the message may be the reply that the
-    /// learner is waiting for, the learner does not repeat its request.
+    /// Reports that a large message to this process has been arriving for `span`, and is only
+    /// partly received. Call this before [`Learner::tick`]. If the message may be the reply that
+    /// the learner is waiting for, the learner does not repeat its request.
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
         let began_at = now - span;

@@ -11,8 +11,8 @@ use crate::paxos::message::{Accepted, ToLearner};
 use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::types::{Operation, Slot};
 
-/// Returns the highest slot in `message`, if the undelivered slots in it would take long to apply
-/// to `log`.
+/// Returns the highest slot in `message`, if the state machine `log` would take long to apply the
+/// undelivered slots in that message.
 pub(super) fn highest_slot_if_slow_to_apply(
     message: &ToLearner,
     log: &StateMachine,
@@ -26,7 +26,8 @@ pub(super) fn highest_slot_if_slow_to_apply(
     } else {
         return None;
     };
-    // A small store has no work budget, because no request on it takes long.
+    // The budget is the amount of work above which a slot counts as slow. A small store has none,
+    // because no request on it takes long.
     let mut work_budget = log.store().work_budget()?;
     let is_short = |Accepted { batch, .. }: &Accepted| {
         batch.commands().map_while(Result::ok).all(|command| {

@@ -141,7 +141,10 @@ pub use self::RepairAction as Duty;
 /// host must replace the learner with a new one.
 #[derive(Debug)]
 pub struct Learner {
+    /// The components that the learner has whether or not it knows its epoch.
     common: CommonState,
+    /// Whether the learner is still looking for its epoch or is in one, with the data of that
+    /// phase.
     state: State,
 }
 

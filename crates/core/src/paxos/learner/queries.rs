@@ -30,8 +30,8 @@ impl Learner {
         self.state.member().map(|member| member.membership().epoch())
     }
 
-    /// Returns the state after the last delivered slot. A learner that started with an empty
-    /// directory returns `None` until the epoch is known.
+    /// Returns the state machine, which has applied the log through the last delivered slot. A
+    /// learner that started with an empty directory returns `None` until the epoch is known.
     #[must_use]
     pub fn log(&self) -> Option<&StateMachine> {
         self.state.log()
@@ -142,8 +142,9 @@ impl Learner {
         long_slots::highest_slot_if_slow_to_apply(message, self.log()?)
     }
 
-    /// Creates a responder that confirms lease renewals while this learner applies a slow slot.
-    /// Returns `None` if it could confirm no renewal, for example because there are no leases.
+    /// Creates a helper that confirms lease renewals while this learner is busy with a slot that
+    /// takes long to apply. Returns `None` if the helper could confirm no renewal, for example
+    /// because there are no leases.
     #[must_use]
     pub fn deputy(&self) -> Option<RenewalResponder> {
         self.state.member()?.renewal_responder(&self.common.context)
@@ -193,10 +194,10 @@ impl Learner {
         self.state.member()?.uploads().held_slot(now)
     }
 
-    /// Whether to [decline](Self::put_off_arrived) the intact snapshot in `transfer`, and fetch
-    /// from the acceptors instead. This is `true` if the sender has lost values that the acceptors
-    /// still have. They may have the last copy, and would trim it once this learner reported the
-    /// snapshot as durable.
+    /// Whether to [decline](Self::put_off_arrived) the intact snapshot in `transfer`, and fetch the
+    /// slots from the acceptors instead. This is `true` if the sender has lost values that the
+    /// acceptors still have. The acceptors may have the last copy of those values, and would trim
+    /// it once this learner reported the snapshot as durable.
     #[must_use]
     pub fn prefers_acceptors_to(&self, transfer: &Transfer) -> bool {
         !self.common.catch_up.is_next_slot_trimmed(self.state.delivered_slot())

@@ -1,4 +1,5 @@
-//! Confirms lease renewals while the learner applies a slow slot on another thread.
+//! Confirms lease renewals while the learner is busy with a *slow slot*: one that takes so long to
+//! apply that it is applied on another thread.
 //!
 //! All learners apply the same slots, so all of them may be busy with the same slow slot at once.
 //! Without a responder, no renewal would be confirmed during that time, and clients would give up
@@ -25,9 +26,11 @@ use crate::types::{EpochId, LearnerId, Membership, Relation};
 #[derive(Debug)]
 pub struct RenewalResponder {
     me: LearnerId,
+    /// The learner's epoch, with its quorums.
     membership: Membership,
     /// The responder counts votes for this many slots after the last slot that it has applied.
     window_slots: u64,
+    /// A copy of the learner's votes and values for undelivered slots, to which new ones are added.
     votes: Votes,
     /// The copy of the state. `None` once the responder has reached a slot that it cannot follow,
     /// because the slot ends the epoch or needs a newer binary.

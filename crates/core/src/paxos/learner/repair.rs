@@ -48,6 +48,7 @@ pub enum RepairAction {
 /// carried out yet.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
+    /// The queued actions, which the task that runs the learner takes and carries out.
     actions: Vec<RepairAction>,
     /// Whether [`Supply::CaughtUp`] has been queued.
     has_reported_caught_up: bool,
@@ -110,8 +111,8 @@ impl Repairs {
 
     /// Whether `learner` may have values that this learner has lost.
     pub(super) fn may_need_values_from(&self, condition: &Condition, learner: LearnerId) -> bool {
-        // A damaged log file reports its lost values only after its repair. Until then, assume that
-        // it has lost some.
+        // Which values a damaged file has lost is known only after that file is repaired. Until
+        // then, assume that it has lost some.
         let has_damaged_log = condition.damaged.iter().any(|file| matches!(file, FileId::Log(_)));
         let may_fill = |hole: &RangeInclusive<Index>| {
             !self.learners_lacking_hole.contains(&(learner, *hole.start()))
@@ -129,14 +130,14 @@ impl Repairs {
         self.learners_lacking_hole
             .retain(|(_, first)| holes.iter().any(|hole| hole.start() == first));
         if self.pending_request.is_none() && before != holes {
-            // The holes have changed: the log has stored the fetched values, or found new damage.
-            // So the next request need not wait.
+            // The ranges of lost values have changed: the log has stored the fetched values, or
+            // found new damage. So the next request need not wait.
             self.next_request_at = Instant::default();
         }
     }
 
-    /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
-    /// may be the awaited reply, the next request is postponed to `until`.
+    /// Handles a large message that began to arrive at `began_at`, and is only partly received. If
+    /// it may be the awaited reply, the next request is postponed to `until`.
     pub(super) fn on_long_message_arriving(&mut self, began_at: Instant, until: Instant) {
         if self.pending_request.is_some()
             && began_at <= self.reply_expected_until
@@ -189,8 +190,9 @@ impl Repairs {
         out: &mut Vec<Effect>,
     ) {
         let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
-            // That learner does not have the values, so its removal from the cluster need not wait
-            // for them.
+            // An empty reply means that `learner` does not have the lost values. Remember that, so
+            // that this learner does not delay the removal of `learner` from the cluster in the
+            // hope of getting them.
             self.learners_lacking_hole.insert((learner, first));
             self.timeout_resend_intervals = 0;
             return;
@@ -249,6 +251,7 @@ impl Repairs {
         }
     }
 
+    /// Asks another learner for a range of lost values, and starts the timeout for its reply.
     fn send_request(
         &mut self,
         now: Instant,

@@ -70,6 +70,7 @@ pub(super) struct Reports {
 /// A leader's request to be notified when `slot` is durable.
 #[derive(Debug)]
 struct AwaitedSlot {
+    /// Identifies the leader's request. The reply repeats this number.
     nonce: u64,
     slot: Slot,
     /// The learners that the leader is about to remove.
@@ -156,9 +157,9 @@ impl Reports {
         self.awaited_slots.insert(leader, AwaitedSlot { nonce, slot, leaving_learners });
     }
 
-    /// Tells each waiting leader that its slot is durable, if that slot is at most `safe_slot`. The
-    /// reply is delayed while this learner still needs lost values from a learner that the leader
-    /// is about to remove.
+    /// Replies to each leader that waits for a slot to become durable, if that slot is at most
+    /// `safe_slot`. The leader may remove learners after the reply. So the reply is delayed while
+    /// this learner may need one of those learners to recover lost values.
     pub(super) fn send_stored_replies(
         &mut self,
         context: &Context,
@@ -190,7 +191,7 @@ pub(super) fn durable_report(context: &Context, log: &StateMachine, safe_slot: S
     }
 }
 
-/// Returns the report that tells a proposer how far `log` has been delivered.
+/// Returns the report that tells a proposer how far the state machine `log` has advanced.
 pub(super) fn delivered_report(context: &Context, log: &StateMachine) -> ToProposer {
     ToProposer::Delivered {
         learner: context.me(),

@@ -22,6 +22,7 @@ const UNDELIVERED_VALUES_BYTES_MAX: usize = 64 << 20;
 struct Proposal {
     /// The digest in the first vote. All votes that are counted have this digest.
     digest: Option<BatchDigest>,
+    /// The acceptors that have voted for the proposal.
     votes: Tally,
     /// The proposed value, if it has arrived. `take_chosen` checks it against the digest of the
     /// votes.
@@ -40,6 +41,7 @@ pub(super) struct Chosen {
 /// The votes and values of slots that are not delivered yet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
+    /// For each undelivered slot, what is known about each ballot's proposal.
     slots: BTreeMap<Slot, BTreeMap<Ballot, Proposal>>,
     /// Size of all kept values, in bytes.
     stored_value_bytes: usize,

@@ -44,12 +44,14 @@ const TAKEOVER_JITTER_MS: u64 = 200;
 /// clock, so the caller adds the reading with [`DueTick::read_at`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DueTick {
+    /// The proposer to which the clock reading is submitted.
     leader: ProposerId,
+    /// The learner that submits the clock reading.
     learner: NodeId,
     /// The sequence number of the command in this learner's session.
     sequence_number: u64,
-    /// How many ticks the log had applied when this one was created. The state machine ignores this
-    /// tick if another tick is applied first.
+    /// How many clock readings (ticks) the state machine had applied when this one was created. It
+    /// ignores this tick if another tick is applied first.
     preceding_tick_count: u64,
     /// The random number that identifies the clock of the proposing learner.
     clock_id: u64,
@@ -98,24 +100,28 @@ fn submit_message(
 pub(super) struct LeaseTicks {
     /// The random number that identifies this learner's clock in the log.
     clock_id: u64,
+    /// Draws the random delay before this learner takes over proposing the clock readings.
     rng: ChaCha8Rng,
     /// How many commands this learner has proposed, both clock readings (ticks) and compactions.
     /// This is also the sequence number of the last one.
     proposed_command_count: u64,
-    /// When this learner last proposed a tick.
+    /// When this learner last proposed a clock reading (tick).
     last_tick_proposed_at: Instant,
-    /// How many ticks the log had applied when the next tick was last scheduled.
+    /// How many clock readings (ticks) the state machine had applied when `next_tick_at` was last
+    /// set.
     applied_ticks_seen: u64,
-    /// When to propose the next tick. `None` while there are no leases.
+    /// When to propose the next clock reading (tick). `None` while there are no leases.
     next_tick_at: Option<Instant>,
-    /// Whether `next_tick_at` includes [`EXTRA_WAIT_WHILE_LEASES_QUIET`].
+    /// Whether `next_tick_at` includes [`EXTRA_WAIT_WHILE_LEASES_QUIET`], because no lease is about
+    /// to begin or to expire.
     has_extended_wait: bool,
-    /// How many ticks this learner has proposed since the log last applied one.
+    /// How many clock readings (ticks) this learner has proposed since the state machine last
+    /// applied one.
     proposals_since_applied_tick: u32,
-    /// Whether some learner may run an older binary, which does not know
-    /// [`EXTRA_WAIT_WHILE_LEASES_QUIET`]. If so, the wait is never extended. That learner would
-    /// take over the ticks during the longer wait, and the time since the last tick would not count
-    /// for the leases.
+    /// Whether some learner may run an older binary. If so, [`EXTRA_WAIT_WHILE_LEASES_QUIET`] is
+    /// never added between two clock readings (ticks). The older learner would take the pause for a
+    /// failure, and begin to propose its own readings. The time since the last tick would then not
+    /// count for the leases.
     has_peers_with_older_binary: bool,
 }
 
@@ -137,6 +143,8 @@ impl LeaseTicks {
         }
     }
 
+    /// Records whether some learner may run an older binary, which expects clock readings (ticks)
+    /// at the normal interval.
     pub(super) const fn set_has_peers_with_older_binary(
         &mut self,
         has_peers_with_older_binary: bool,
@@ -144,13 +152,14 @@ impl LeaseTicks {
         self.has_peers_with_older_binary = has_peers_with_older_binary;
     }
 
+    /// Returns when to propose the next clock reading. `None` while there are no leases.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.next_tick_at
     }
 
-    /// Reschedules the next tick if the log has applied a tick, or if a lease is now about to begin
-    /// or to expire. Call this after each change to the keys.
+    /// Reschedules the next clock reading (tick) if the store has applied one, or if a lease is now
+    /// about to begin or to expire. Call this after each change to the keys.
     pub(super) fn on_keys_changed(&mut self, now: Instant, keys: &Store) {
         if !keys.has_leases() {
             self.next_tick_at = None;
@@ -163,10 +172,11 @@ impl LeaseTicks {
         };
         if needs_schedule || self.has_extended_wait && !is_quiet() {
             let is_mine = keys.last_tick().is_some_and(|last| last.clock == self.clock_id);
-            // Do not extend the wait after a retry. The applied tick may be an earlier attempt,
-            // with a reading from before `last_tick_proposed_at`. The next reading could then be
-            // further ahead than one tick may advance the leases' clock, and the excess would be
-            // lost.
+            // If this learner had to repeat its last clock reading (tick), do not lengthen the wait
+            // for the next one. The applied reading may come from an earlier attempt, before
+            // `last_tick_proposed_at`. After a longer wait, the step between the two readings could
+            // exceed the maximum by which one tick advances the leases, and the excess time would
+            // be lost.
             let was_repeated =
                 std::mem::take(&mut self.proposals_since_applied_tick) > 1 && is_mine;
             self.applied_ticks_seen = keys.ticks();
@@ -184,6 +194,7 @@ impl LeaseTicks {
         }
     }
 
+    /// Returns whether it is time to propose the next clock reading.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.next_tick_at.is_some_and(|due| now >= due)
     }
@@ -222,8 +233,8 @@ impl LeaseTicks {
         submit_message(me.node(), leader, self.clock_id, self.proposed_command_count, request)
     }
 
-    /// Records that a tick is proposed now, and schedules a retry with a new reading in case the
-    /// tick is not applied.
+    /// Records that a clock reading (tick) is proposed now. Also schedules a retry with a new
+    /// reading, in case this one is not applied.
     fn record_proposal(&mut self, now: Instant) {
         self.proposed_command_count += 1;
         self.proposals_since_applied_tick = self.proposals_since_applied_tick.saturating_add(1);
@@ -232,8 +243,8 @@ impl LeaseTicks {
         self.next_tick_at = Some(self.random_takeover_time(now));
     }
 
-    /// Returns a randomized time at which to propose a tick, unless another tick is applied before
-    /// then.
+    /// Returns a randomized time at which this learner takes over proposing the clock readings
+    /// (ticks), unless another learner's tick is applied before then.
     fn random_takeover_time(&mut self, now: Instant) -> Instant {
         now + TICK_TAKEOVER_TIMEOUT
             + Duration::from_millis(self.rng.next_u64() % (TAKEOVER_JITTER_MS + 1))

@@ -92,6 +92,7 @@ impl Undecided {
 }
 
 impl Verdict {
+    /// Returns a verdict with only an outcome: it names no slot, and nothing to cancel.
     const fn of(outcome: Outcome) -> Self {
         Self { outcome, chosen: None, cancel: None }
     }

@@ -15,9 +15,9 @@ use crate::paxos::journal::{JournalError, Position, Storage, StorageError};
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{FormatVersion, Slot};
 
-/// A value file counts as small if it is below the segment size divided by this number. If the last
-/// file is small, it is merged with the next values. Otherwise a log with few values among many key
-/// writes would produce many small files.
+/// A value file counts as small if it is below the segment size divided by this number. If the
+/// newest value file is small, it is merged with the next values to be copied. Otherwise a log with
+/// few values among many key writes would produce many small files.
 const SMALL_FILE_SEGMENT_DIVISOR: u64 = 4;
 
 /// A running job that copies the list's values out of the oldest segments, so that the log can
@@ -28,8 +28,8 @@ pub(super) struct StartMove {
     cut: Cut,
     /// The existing value files that stay. The last step adds the new files.
     value_files: Vec<ValueFile>,
-    /// The ranges of the log that are still to be copied: the mark at which each range begins, and
-    /// the slot before which it ends.
+    /// The ranges of the log that are still to be copied: the disk position at which each range
+    /// begins, and the slot before which it ends.
     ranges_to_copy: VecDeque<(Mark, Slot)>,
     /// Writes the copied values into new value files.
     packer: Packer,
@@ -38,8 +38,9 @@ pub(super) struct StartMove {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns whether the list's values may be copied into value files, so that their old slots
-    /// can be deleted. That needs format version 7, because older binaries cannot read value files.
+    /// Returns whether old slots can be deleted without losing the values that they appended to the
+    /// list, by copying those values into separate value files. That needs format version 7,
+    /// because older binaries cannot read such files.
     pub(super) fn can_use_value_files(&self) -> bool {
         self.format >= FormatVersion::VOLUMES
     }

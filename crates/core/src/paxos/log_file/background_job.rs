@@ -26,8 +26,8 @@ pub struct BackgroundJob(pub(super) Work);
 pub(super) enum Work {
     /// Writes a checkpoint.
     Save(Box<Saving>),
-    /// Deletes old slots, by making the log begin at a later snapshot. The list's values are copied
-    /// into value files first.
+    /// Deletes old slots, by moving the start of the log to a later snapshot. The values that those
+    /// slots appended to the list are first copied into value files.
     StartMove(Box<StartMove>),
     /// Deletes the snapshots and value files that are no longer needed.
     DeleteUnneeded(NeededFiles),
@@ -41,9 +41,9 @@ pub(super) enum Work {
     DeleteQuarantined(Vec<Generation>),
 }
 
-/// Tracks whether the next background job may copy values. After a job fails, the next one must
-/// not. Otherwise a copy that does not fit on the disk would be retried forever, and would block
-/// the deletions that make space for it.
+/// Tracks whether the next background job may copy old values out of the segments. After a job
+/// fails, the next one must not. Otherwise a copy that does not fit on the disk would be retried
+/// forever, and would block the deletions that make space for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyState {
     /// Jobs may copy values.

@@ -98,8 +98,8 @@ impl Iterator for Encoder {
     }
 }
 
-/// Encodes a snapshot of the state `log`, and returns its bytes in chunks. The snapshot is not tied
-/// to any data directory.
+/// Encodes a snapshot of the state machine `log`, and returns its bytes in chunks. The snapshot is
+/// not tied to any data directory.
 pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
     Encoder::without_directory(epoch, log)
 }
@@ -120,7 +120,8 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The error for a checkpoint or another file that is damaged, or that a later version wrote.
+/// The error for a checkpoint or another file that cannot be decoded. Either the file is damaged,
+/// or a newer version of paxosd has written it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is damaged, or a later version wrote it")]
 pub struct Unreadable;
@@ -131,6 +132,7 @@ pub struct Unreadable;
 #[derive(Debug)]
 pub struct Field(FieldContent);
 
+/// The two kinds of field in a checkpoint: a piece of the key-value store, or any other data.
 #[derive(Debug)]
 enum FieldContent {
     /// A field with other data than keys, still encoded.
@@ -212,8 +214,11 @@ pub struct Decoder {
     head: Vec<u8>,
     /// The key-value store as far as it is decoded. `None` before its first chunk.
     keys: Option<Restoring>,
+    /// Whether the key-value store is skipped instead of decoded.
     skips_keys: bool,
+    /// Whether the digest is not computed, because the caller verifies the bytes in another way.
     skips_digest: bool,
+    /// The digest of the bytes so far, to compare with the one at the end of the checkpoint.
     digest: Digest,
 }
 
@@ -334,7 +339,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Returns the state at the checkpoint.
+    /// Returns the state machine as it was when the checkpoint was written.
     #[must_use]
     pub fn into_log(self) -> StateMachine {
         self.log

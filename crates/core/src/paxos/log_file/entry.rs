@@ -21,7 +21,7 @@ pub struct ValueAt {
     pub index: Index,
     /// The value, a JSON text.
     pub value: Bytes,
-    /// The id of its command.
+    /// The id of the command that added the value.
     pub id: CommandId,
     /// The gateway that sent the command.
     pub origin: NodeId,
@@ -93,9 +93,10 @@ impl StoredEntry {
         values
     }
 
-    /// Returns the values whose indices are in `from..until`, for a reader that selects values by
-    /// name. A value whose name is in `names` comes with that name. Any other value comes with
-    /// `None` and an empty text, so that the reader can advance past its index.
+    /// Returns the values whose indices are in `from..until`, filtered by the names that writers
+    /// can attach to values. A value whose name is in `names` is returned with that name. Any other
+    /// value is returned with `None` and an empty text, so that the reader can advance past its
+    /// index.
     #[doc(hidden)]
     pub fn events_in(
         &self,
@@ -181,8 +182,9 @@ impl StoredEntry {
     }
 }
 
-/// A command that has added values.
+/// A command that has appended values to the replicated list.
 struct AppendingCommand<'b> {
+    /// The command as it is stored in the batch, not decoded yet.
     command: Encoded<'b>,
     /// If the command is a transaction, the values that its executed branch has appended.
     txn_values: Option<Vec<Bytes>>,

@@ -17,7 +17,8 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Adds a mark, unless it is close to the previous mark, or points to deleted data.
+    /// Adds a position (mark) to the index, unless it is close to the previous one, or points to
+    /// deleted data.
     pub fn add(&mut self, mark: Mark) {
         let place = self.marks.partition_point(|known| known.slot < mark.slot);
         let is_known = self.marks.get(place).is_some_and(|known| known.slot == mark.slot);
@@ -53,8 +54,8 @@ impl Marks {
         if *start == self.start || start.is_before(&self.start) {
             return false;
         }
-        // Rebuild the marks in value files: one at the start of each file, and those inside the
-        // files that still exist.
+        // Rebuild the index entries (marks) that point into value files. Add one at the start of
+        // each file, and keep those inside the files that still exist.
         let is_in_value_file =
             |mark: &Mark| ValueFile::number_of(mark.position.generation).is_some();
         let mut moved: Vec<Mark> =
@@ -92,7 +93,7 @@ impl Marks {
         }
     }
 
-    /// Returns all marks, in the order of their slots.
+    /// Returns all indexed positions (marks), in the order of their slots.
     #[must_use]
     pub fn all(&self) -> &[Mark] {
         &self.marks

@@ -132,10 +132,12 @@ pub struct Entry {
 /// on the disk.
 #[derive(Debug)]
 pub struct LogFile<S> {
+    /// The segment files, which hold one entry for each delivered slot.
     journal: Journal<S>,
     /// The identity of the data directory. It is stored in each checkpoint, and in the summary
     /// record that begins each segment.
     storage: StorageId,
+    /// The last stored epoch. `None` until an epoch is stored.
     epoch: Option<Epoch>,
     /// The last durable slot.
     slot: Slot,
@@ -154,7 +156,7 @@ pub struct LogFile<S> {
     replayed_schedule: CheckpointSchedule,
     /// An upper bound for the last slot that has a request to the key-value store.
     last_kv_request_slot: Slot,
-    /// Old key-value writes may be deleted at the latest when this many newer segments exist.
+    /// Old key-value writes may be deleted once this many newer segments exist, or sooner.
     kv_write_age_segments_max: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
@@ -169,12 +171,15 @@ pub struct LogFile<S> {
     needs_cleanup: bool,
     /// The last slot that was found in the segments when the log was opened.
     last_slot_in_segments: Slot,
+    /// The damaged files, and the sources from which they can be repaired.
     repairs: Repairs,
-    /// Whether the next background job may copy values. After a failed job, it must not.
+    /// Whether the next background job may copy old values out of the segments. After a failed job
+    /// it must not, because the copy may not fit on the disk.
     copy_state: CopyState,
     /// Whether the last [`Retention`] passed to `next_chore` had no limit, so that no value is
     /// deleted.
     keeps_all_values: bool,
+    /// The latest measurement of the free disk space and the size of the data.
     usage: DiskUsage,
 }
 
@@ -391,8 +396,9 @@ impl<S: Storage> LogFile<S> {
         Packer::new(self.next_value_file_number, self.journal.segment_bytes())
     }
 
-    /// Announces a [`LogFile::restore`] that will keep these value files. No background job is
-    /// planned until then, because it would delete them as unreferenced.
+    /// Prepares for a call of [`LogFile::restore`], which will keep these received value files. The
+    /// log does not list them yet, so a cleanup would delete them. No background job is therefore
+    /// planned until that call.
     pub fn expect_restore(&mut self, volumes: Vec<ValueFile>) {
         self.skip_used_file_numbers(&volumes);
         self.value_files_for_restore = Some(volumes);
@@ -421,7 +427,8 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
-    /// Returns the summary of the log's current state, which begins each segment and checkpoint.
+    /// Returns the summary of the log's current state. Each segment and each checkpoint begins with
+    /// such a summary.
     fn summary(&self) -> Summary {
         Summary::Learner {
             storage: self.storage,

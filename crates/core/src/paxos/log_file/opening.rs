@@ -131,9 +131,9 @@ impl<S: Storage> LogFile<S> {
             }
             Err(error) => return Err(StorageError::new(error)),
         };
-        // Number the value files from a base that depends on the directory. Each batch contains the
-        // number of its file, so a file that was copied from another directory fails at its first
-        // read.
+        // Number the value files from a base that depends on the directory. Each batch in a value
+        // file contains that file's number. So if a file is copied from another directory, its
+        // first read fails.
         let first_number = (storage.0.as_u64_pair().1 % VALUE_FILE_NUMBERS_PER_DIRECTORY)
             * VALUE_FILE_NUMBERS_PER_DIRECTORY
             + 1;
@@ -142,10 +142,10 @@ impl<S: Storage> LogFile<S> {
         Ok(opened)
     }
 
-    /// Returns whether the quarantined snapshot `aside` is this directory's own, and newer than the
-    /// log. That happens if the log has since installed an older snapshot from a learner that was
-    /// behind. If the log then cannot catch up, it should drop its saved state and return to
-    /// `aside`.
+    /// Returns whether the quarantined snapshot `aside` belongs to this directory, and is newer
+    /// than the log. That happens if the damaged log was replaced with an older snapshot from a
+    /// learner that was behind. If this learner then cannot catch up, it should drop its saved
+    /// state and return to `aside`.
     #[doc(hidden)]
     #[must_use]
     pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
@@ -178,10 +178,10 @@ impl<S: Storage> LogFile<S> {
         };
         let segment = *oldest;
         let first = first_entry(info).map_or(Slot::ZERO, |(slot, _)| slot);
-        // Decide whether missing first segments can be harmless. Only the checkpoint records which
-        // slots a retention limit has deleted. So if the checkpoint is lost, the log may begin
-        // later than any file says. But such a deletion also removes all value files, so it is no
-        // explanation while value files exist.
+        // Decide whether the oldest segments may be missing because a retention limit has deleted
+        // them. Only the checkpoint records such a deletion, so it is possible if the checkpoint is
+        // lost. But the deletion would also have removed all value files. If any value file exists,
+        // missing segments are therefore damage.
         let may_begin_later =
             has_lost_checkpoint && files.volumes.is_empty() && self.start().volumes.is_empty()
                 || planted(Bug::TidyWithoutStart);

@@ -34,10 +34,10 @@ use crate::types::{Epoch, FormatVersion, Index, Slot};
 pub(super) struct Repairs {
     /// The damaged files that the log needs and has not replaced yet.
     damaged: BTreeSet<FileId>,
-    /// Whether a file that a restart reads was found damaged since the last checkpoint.
+    /// Whether a file that is needed for a restart was found damaged since the last checkpoint.
     is_restart_at_risk: bool,
-    /// Whether a restart needs the file `start`, because the log begins later than the checkpoint
-    /// says.
+    /// Whether a restart needs the file `start`, which records where the log begins. That is the
+    /// case if the log begins later than the checkpoint says.
     pub(super) needs_start_file: bool,
     /// The damaged files that are kept in quarantine. Each maps to the ranges of its slots that lie
     /// beyond the end of the log, or to `None` if it has not been read yet.
@@ -116,7 +116,7 @@ impl Repairs {
         self.needs_start_file = false;
     }
 
-    /// Records that the file `start` was written.
+    /// Records that the file `start`, which says where the log begins, was written.
     pub(super) fn on_start_file_written(&mut self) {
         self.damaged.remove(&FileId::Start);
         self.needs_start_file = true;
@@ -284,15 +284,16 @@ impl<S: Storage> LogFile<S> {
         self.write(&[record]).map(|(log, _)| log)
     }
 
-    /// Returns whether a repair is waiting for a checkpoint. The repair of a damaged last segment
-    /// does not count until [`LogFile::settle`] has begun a new segment, because the repaired log
-    /// must begin after the damage.
+    /// Returns whether a repair is waiting for a checkpoint. The repaired log must begin after the
+    /// damage. So if the last segment is damaged, its repair is considered only after
+    /// [`LogFile::settle`] has begun a new segment.
     pub(super) fn needs_checkpoint_for_repair(&self) -> bool {
         self.repairs.is_restart_at_risk || self.needs_new_start() && !self.is_last_segment_damaged()
     }
 
-    /// Plans the repair that makes the log begin at a new snapshot of `log`. `None` if no new start
-    /// is needed, or if the slots after `log` would begin in or before a damaged segment.
+    /// Plans a repair that makes the log on disk begin at a new snapshot of the state `log`. `None`
+    /// if no new start is needed, or if the slots after that state would begin in or before a
+    /// damaged segment.
     pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
         let is_undamaged =
             |segment: &Generation| Some(*segment) > self.repairs.newest_damaged_segment();
@@ -419,8 +420,8 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Quarantines the log's files that may contain values which are missing from `start`. Call
-    /// this before the log begins at `start`, which would delete those files.
+    /// Moves into quarantine the files that may still contain values which `start` records as lost.
+    /// Call this before the log begins at `start`, which would delete those files.
     pub(super) fn quarantine_sources_for_holes(
         &mut self,
         files: &mut impl Files,
@@ -454,9 +455,9 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns the value files `volumes` without a leading range of lost values (a hole), if that
-    /// range can never be recovered because all other learners have deleted it. A learner without a
-    /// retention limit keeps the hole.
+    /// Returns the value files `volumes`, without the first one if it is a placeholder for lost
+    /// values (a hole) that can never be recovered. That is the case once all other learners have
+    /// deleted those values. A learner without a retention limit keeps the placeholder.
     pub(super) fn without_unfillable_hole<'a>(
         &self,
         volumes: &'a [ValueFile],

@@ -142,6 +142,7 @@ pub trait Files {
 /// Where a log begins, and the snapshot points (cuts) up to which it can be deleted later.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Cuts {
+    /// Where the log begins: its last deleted slot, and the files that keep the values up to there.
     start: LogStart,
     /// The snapshot points, in ascending order. The first is `start.cut`, unless that snapshot is
     /// lost.
@@ -156,14 +157,15 @@ impl Cuts {
         let mut all: Vec<Cut> = found.to_vec();
         all.retain(|cut| (start.cut.slot..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
         all.sort_unstable();
-        // Complete `start.cut`, of which only the slot and the index are stored. Take the segment
-        // and the time from the matching snapshot.
+        // The stored `start.cut` has only a slot and an index. Fill in its segment and time from
+        // the snapshot at the same slot.
         if let Some(first) = all.first().filter(|first| first.slot == start.cut.slot) {
             start.cut = *first;
         }
         Self { start, all }
     }
 
+    /// Returns where the log begins.
     pub(super) const fn start(&self) -> &LogStart {
         &self.start
     }
@@ -184,6 +186,7 @@ impl Cuts {
         here.segment.saturating_sub(self.last().segment)
     }
 
+    /// Returns all points at which the log has a snapshot, in ascending order.
     pub(super) fn all(&self) -> &[Cut] {
         &self.all
     }
@@ -248,8 +251,9 @@ impl Cuts {
         })
     }
 
-    /// Returns the newest snapshot point that is at least [`KV_WRITE_AGE_SEGMENTS_MAX`] segments
-    /// old, and before which the log has no list values. `None` if there is no such point after the
+    /// Returns the newest snapshot point up to which old key-value writes can be deleted. The point
+    /// must be at least [`KV_WRITE_AGE_SEGMENTS_MAX`] segments old, and the slots before it must
+    /// have appended nothing to the list of values. `None` if there is no such point after the
     /// log's start.
     pub(super) fn newest_old_cut_without_values(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
         self.newest_cut_matching(|cut| {
@@ -286,12 +290,14 @@ impl Cuts {
         volumes.split_at(volumes.len() - kept).1
     }
 
-    /// Returns whether the slots between the log's start and `cut` have added no value.
+    /// Returns whether the slots between the log's start and the snapshot point `cut` have appended
+    /// nothing to the list of values.
     pub(super) fn has_no_values_before(&self, cut: Cut, gaps: &Gaps) -> bool {
         gaps.values_between(self.deleted().index, cut.index) == 0
     }
 
-    /// Moves the start of the log to `cut`, and drops all value files.
+    /// Moves the start of the log to the snapshot point `cut`. Also forgets all value files, so the
+    /// values before that point are deleted too.
     pub(super) fn delete_before(&mut self, cut: Cut) {
         self.advance(LogStart { cut, ..LogStart::default() });
     }
@@ -329,6 +335,7 @@ impl Cut {
         Self { slot: log.slot(), index: log.index(), segment: segment.get(), at_ms }
     }
 
+    /// Returns the segment that contains the first slot after the snapshot.
     pub(super) const fn segment(self) -> Generation {
         Generation::new(self.segment)
     }

@@ -23,6 +23,7 @@ pub struct Saving {
     /// The key-value store, until the first step has verified its checksum. A store that was
     /// corrupted in memory must not replace a good checkpoint.
     unverified_keys: Option<Store>,
+    /// Produces the bytes of the checkpoint that are not written yet.
     encoder: Encoder,
     /// The snapshot points and the start that the log will have once the checkpoint is durable.
     cuts: Cuts,
@@ -40,7 +41,8 @@ pub struct Saving {
 pub struct WrongMemory;
 
 impl Saving {
-    /// Prepares a checkpoint of `log` that is also the snapshot at the log's new `start`.
+    /// Prepares a checkpoint of the state `log`. The checkpoint also becomes the first snapshot of
+    /// a log that begins at `start`.
     pub(super) fn for_new_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
         let cut = start.cut;
         let mut cuts = Cuts::default();
@@ -138,8 +140,8 @@ impl<S: Storage> LogFile<S> {
         Ok(None)
     }
 
-    /// Plans a checkpoint of `log`: whether it is also kept as a snapshot, and which slots it
-    /// deletes. `None` if some slots of `log` are not durable yet.
+    /// Plans a checkpoint of the state `log`: whether it is also kept as a snapshot, and which
+    /// slots it deletes. `None` if some slots in that state are not durable yet.
     pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
         let generation = self.first_segment_to_replay(log)?;
         let here = Cut::of(log, generation, now_ms);
@@ -251,9 +253,9 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
-    /// Makes the log begin anew in its newest segment, by writing `log` both as the checkpoint and
-    /// as the first snapshot. The log keeps the value files that were passed to
-    /// [`LogFile::expect_restore`].
+    /// Makes the log on disk begin anew in its newest segment. The state `log` is written both as
+    /// the checkpoint and as the first snapshot. The value files that were passed to
+    /// [`LogFile::expect_restore`] are kept.
     pub(super) fn restart_log_at_snapshot(
         &mut self,
         files: &mut impl Files,
@@ -282,9 +284,9 @@ impl<S: Storage> LogFile<S> {
         self.format >= FormatVersion::SNAPSHOTS
     }
 
-    /// Returns the segment from which a restart must replay after a checkpoint of `log`. It is no
-    /// later than the segment with the next entry. `None` if some slots of `log` are not durable
-    /// yet.
+    /// Returns the segment from which a restart must replay after a checkpoint of the state `log`.
+    /// It is no later than the segment with the next entry. `None` if some slots in that state are
+    /// not durable yet.
     pub(super) fn first_segment_to_replay(&self, log: &Snapshot) -> Option<Generation> {
         if log.slot() > self.slot {
             return None;
@@ -296,8 +298,8 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
-/// Creates the encoder for a checkpoint of `log`, after which a restart replays from the segment
-/// `generation`.
+/// Creates the encoder for a checkpoint of the state `log`. A restart from that checkpoint replays
+/// the slots from the segment `generation` on.
 fn checkpoint_encoder(
     log_summary: Summary,
     generation: Generation,

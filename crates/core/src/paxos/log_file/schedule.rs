@@ -9,8 +9,8 @@ use crate::paxos::state_machine::Delivered;
 use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
 
-/// A checkpoint normally waits for a fixed number of slots. It need not wait for them once this
-/// many bytes of slots with key-value requests have accumulated, because a restart replays such
+/// A checkpoint is normally due after a fixed number of slots. It may be due sooner, once the slots
+/// with key-value requests since the last checkpoint total this many bytes. A restart replays such
 /// requests slowly.
 const KV_REPLAY_BYTES_MAX: u64 = 48 << 20;
 

@@ -127,6 +127,7 @@ impl Search {
     }
 }
 
+/// Returns whether the command was found in a slot in which it added values.
 fn is_applied(found: Option<FoundCommand>) -> bool {
     found.is_some_and(|found| found.outcome.indices().is_some())
 }

@@ -20,9 +20,9 @@ const ENTRY_OVERHEAD_BYTES_MAX: usize = 128;
 /// has one checksum, so a reader of one entry must read the whole part.
 const BACKLOG_PART_BYTES: u64 = 2 << 20;
 
-/// Entries that have piled up are written in parts so small that this many fit into a segment. A
-/// part that spans segments would reserve twice its size on disk, and use up the space for a
-/// checkpoint.
+/// When many entries are waiting to be written, they are written in parts. This many parts must fit
+/// into one segment. A part that spans segments would reserve twice its size on disk, and use up
+/// the space that a checkpoint needs.
 const BACKLOG_PARTS_PER_SEGMENT_MIN: u64 = 4;
 
 /// A learner keeps free disk space for this many more segments, so that writes that are already in
@@ -42,8 +42,8 @@ const LOW_SPACE_CUT_SPACING_DIVISOR: u64 = 4;
 /// take only a small share of the disk.
 const TARGET_CUTS_ON_FULL_DISK: u64 = 10;
 
-/// The disk usage at the last call of [`LogFile::space`]. The options are `None` before the first
-/// call.
+/// The disk usage at the last call of [`LogFile::space`]. The optional fields are `None` before the
+/// first call.
 #[derive(Debug, Default)]
 pub(super) struct DiskUsage {
     /// The size of the state that a lagging learner receives if the slots that it needs are
@@ -51,6 +51,7 @@ pub(super) struct DiskUsage {
     state_transfer_bytes: Option<u64>,
     /// The size of the keys with their history, which is about the size of a checkpoint.
     keys_bytes: u64,
+    /// The free space on the disk, in bytes.
     free_bytes: Option<u64>,
     /// The space that the segments can use in total: their current size plus the free bytes.
     capacity_bytes: Option<u64>,
@@ -101,6 +102,8 @@ impl<S: Storage> LogFile<S> {
             .is_none_or(|free| bytes.saturating_add(self.usage.keys_bytes) <= free / 2)
     }
 
+    /// Returns whether copies of `count` segments, together with a checkpoint, take at most half of
+    /// the free space.
     pub(super) fn has_space_to_copy_segments(&self, count: usize) -> bool {
         u64::try_from(count)
             .is_ok_and(|count| self.has_space_to_copy(count * self.journal.segment_bytes()))

@@ -47,6 +47,7 @@ pub struct Arrived {
 /// The snapshot that is being downloaded, if any, and the senders to avoid.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotDownload {
+    /// The current download, if there is one.
     partial: Option<PartialSnapshot>,
     /// The learners whose snapshots are ignored, and until when.
     ignored_senders_until: BTreeMap<LearnerId, Instant>,
@@ -136,8 +137,9 @@ impl SnapshotDownload {
         })
     }
 
-    /// Drops the download if `reply` gives the same snapshot another length. The sender has then
-    /// deleted some value files, which are part of the transfer, so the offsets no longer match.
+    /// Drops the download if `reply` reports another total length for the same snapshot. The
+    /// transfer includes the sender's files of old values. A new length means that the sender has
+    /// deleted some of them, so the offsets no longer match.
     pub(super) fn drop_if_resized(
         &mut self,
         context: &Context,

@@ -17,7 +17,9 @@ use crate::types::{Epoch, Instant, LearnerId, Slot};
 pub(crate) struct Fetcher<'a> {
     /// Decides which node to ask for the missing slots, and when.
     plan: &'a mut CatchUp,
+    /// The snapshot that is being downloaded from another learner, if any.
     download: &'a mut SnapshotDownload,
+    /// The learner's configuration, the other nodes, and the state of its disk.
     context: &'a Context,
     /// The last delivered slot.
     delivered: Slot,
@@ -181,6 +183,7 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Requests the missing slots from all acceptors or from the next learner, as `source` says.
     fn request_from(
         &mut self,
         now: Instant,

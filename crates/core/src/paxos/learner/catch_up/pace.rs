@@ -55,6 +55,7 @@ impl FetchThrottle {
         self.page_requested_at
     }
 
+    /// Records that a page of missing slots is requested `now`.
     pub(super) const fn on_request(&mut self, now: Instant) {
         self.page_requested_at = now;
     }
@@ -96,8 +97,9 @@ impl FetchThrottle {
             / self.new_slots_during_lag.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
-        // Estimate when the acceptors' journals will be full. This page may use the same fraction
-        // of that time as it covers of the remaining lag.
+        // Estimate when new writes will have filled the acceptors' journals. The learner must catch
+        // up before then. So a page that covers a tenth of the remaining lag, for example, may take
+        // a tenth of that time.
         let until_full = scaled(
             scaled(recent_span, free_bytes, recent_write_bytes),
             lag_covered,
@@ -117,12 +119,13 @@ impl FetchThrottle {
 pub(super) struct PageMeasurement {
     /// The size of the page, in bytes.
     pub(super) bytes: usize,
-    /// How far this page has advanced the lagging learner: in list values if their number is known,
-    /// and otherwise in slots.
+    /// How far this page has advanced the lagging learner. The unit is values of the replicated
+    /// list if their number is known, and otherwise slots.
     pub(super) lag_covered: u64,
     /// How much of the lag remains, in the same unit as `lag_covered`.
     pub(super) lag_remaining: u64,
-    /// How many slots the acceptors are known to keep untrimmed until this learner has caught up.
+    /// How many slots the acceptors are known to hold in their journals. They cannot trim these
+    /// slots until this learner has caught up.
     pub(super) slots_held_by_acceptors: u64,
 }
 

@@ -63,10 +63,11 @@ pub(crate) struct CatchUp {
     first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     next_slot_missing_since: Instant,
-    /// The end of the wait for the requested slots. A message that begins to arrive by this time
-    /// may be the reply, so no new request is sent while it arrives.
+    /// The time until which the reply to the last request is expected. A large message that begins
+    /// to arrive by then may be that reply, so no new request is sent while it arrives.
     reply_expected_until: Instant,
-    /// When a long message that may contain the next slot was last seen arriving.
+    /// The last time at which a large message, which may contain the next slot, was seen partly
+    /// received.
     long_message_seen_at: Instant,
     /// When to consider the next fetch from the acceptors or from another learner.
     fetch_at: Instant,
@@ -86,6 +87,7 @@ pub(crate) struct CatchUp {
     ask_leader_backoff: Backoff<3>,
     /// Computes the pauses between requests for pages of missing slots.
     throttle: FetchThrottle,
+    /// The state of the requests for missing slots, and the timing of their replies.
     page_requests: PageRequests,
     /// Whether the acceptors have trimmed the next slot, and no other learner has sent it for a
     /// while.
@@ -103,8 +105,8 @@ struct PageRequests {
     first_requested_at: Option<Instant>,
     /// How long the previous page took, from its first request until it brought progress.
     last_page_duration: Duration,
-    /// When the awaited page was first requested from the acceptors. Time spent before that,
-    /// waiting for a dead learner, says nothing about how long the acceptors' pages take.
+    /// When the acceptors were first asked for the awaited page of slots. The duration of their
+    /// reply is measured from here, so that it excludes any earlier wait for a dead learner.
     first_requested_from_acceptors_at: Option<Instant>,
     /// Whether the last request to a learner is still without a reply.
     awaits_learner_reply: bool,
@@ -266,6 +268,8 @@ impl CatchUp {
         self.highest_known_slot
     }
 
+    /// Returns whether the acceptors have trimmed the next slot, and no other learner has sent it
+    /// for a while.
     #[inline]
     pub(crate) const fn has_no_source_for_slots(&self) -> bool {
         self.has_no_source_for_slots
@@ -289,8 +293,9 @@ impl CatchUp {
         })
     }
 
-    /// Handles a long message that began to arrive at `began_at`, and is still incomplete. If it
-    /// may be the awaited page, no new request is sent while it keeps arriving.
+    /// Handles a large message that began to arrive at `began_at`, and is only partly received. The
+    /// message may be the reply with the missing slots. In that case, no new request is sent while
+    /// it keeps arriving.
     pub(crate) fn on_long_message_arriving(&mut self, now: Instant, began_at: Instant) {
         if began_at <= self.reply_expected_until && !planted(Bug::AskWhileArriving) {
             self.long_message_seen_at = now;
@@ -397,8 +402,8 @@ impl CatchUp {
         let attempt = self.attempts_since_progress;
         self.attempts_since_progress += 1;
         let is_learners_turn = if self.is_next_slot_trimmed(delivered) {
-            // The acceptors have trimmed the slots, so mostly ask learners. Only the last attempt
-            // of each round goes to the acceptors.
+            // The acceptors have trimmed the slots, so mostly ask learners. Only one in
+            // `FETCH_ATTEMPTS_PER_ROUND` attempts goes to the acceptors.
             attempt % FETCH_ATTEMPTS_PER_ROUND != FETCH_ATTEMPTS_PER_ROUND - 1
         } else if self.page_requests.first_and_last_entries_at.is_some()
             || !self.learners_offering_snapshot.is_empty()
@@ -453,9 +458,10 @@ impl CatchUp {
         learners.iter().copied().nth(turn)
     }
 
-    /// Records that `learner` offers a snapshot. Returns whether to ask the other `learners` for
-    /// entries first. If the same learner offers a snapshot again, the others were asked in the
-    /// meantime and have sent none, so the offer is accepted.
+    /// Records that `learner` offers a snapshot in place of the missing slots. Returns `true` if
+    /// the other `learners` should first be asked for those slots. A second offer from the same
+    /// learner returns `false`, because the others were asked in the meantime and have sent
+    /// nothing.
     pub(super) fn on_snapshot_offer(
         &mut self,
         now: Instant,
@@ -468,9 +474,10 @@ impl CatchUp {
             && !learners.is_subset(&self.learners_offering_snapshot);
         if asks_others {
             self.fetch_at = now;
-            // Reset the count, so that the next attempt asks a learner. Fetching votes would
-            // transfer all the data that the snapshot saves. The exception is that this learner has
-            // just declined a snapshot: the acceptors may then be the only source that can help.
+            // Reset the count of attempts, so that the next attempt asks a learner. Fetching the
+            // acceptors' votes instead would transfer every slot, which the snapshot avoids. But do
+            // not reset it if this learner has just declined a snapshot: the acceptors may then be
+            // the only useful source.
             if self.learners_offering_snapshot.len() == 1
                 && !self.is_next_slot_trimmed(delivered)
                 && (!is_any_sender_ignored || planted(Bug::TakeOffersForEver))
@@ -538,7 +545,7 @@ impl CatchUp {
         self.page_requests.first_and_last_entries_at = Some((first, now));
         self.page_requests.has_needed_several_pages = true;
         // Do not pause after a page that only wrote keys and added nothing to the list of values.
-        // Learners soon delete such slots, so the backlog of them is never long (ADR 0018).
+        // The sender deletes such slots soon, so there are never many of them to fetch (ADR 0018).
         if progress.log_end_after.index == progress.log_end_before.index {
             return true;
         }

@@ -22,6 +22,7 @@ pub(crate) struct VotesReply {
 #[derive(Debug)]
 pub(crate) struct EntriesReply {
     pub(crate) from: LearnerId,
+    /// The slots of this page, each with its ballot and chosen batch.
     pub(crate) entries: Vec<Accepted>,
     /// The last slot that the sender can supply, in this page or a later one.
     pub(crate) sender_last_slot: Slot,
@@ -31,21 +32,25 @@ pub(crate) struct EntriesReply {
 #[derive(Debug)]
 pub(crate) struct SnapshotReply {
     pub(crate) from: LearnerId,
+    /// Identifies the snapshot by its last slot, and gives the offset of `bytes` in it.
     pub(crate) part: SnapshotPart,
     /// The size of the complete snapshot in bytes.
     pub(crate) length: u64,
     pub(crate) bytes: Bytes,
 }
 
-/// How far a page of entries has moved the learner forward.
+/// How far the learner has advanced by applying one page of missing slots from another learner.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PageProgress {
+    /// The learner that sent the page.
     pub(super) from: LearnerId,
     /// The last slot that the sender can supply.
     pub(super) sender_last_slot: Slot,
     /// The total size of the page's batches.
     pub(super) bytes: usize,
+    /// The last delivered slot and value before the page was applied.
     pub(super) log_end_before: LogEnd,
+    /// The last delivered slot and value after the page was applied.
     pub(super) log_end_after: LogEnd,
 }
 
@@ -58,8 +63,8 @@ pub(super) struct LogEnd {
 }
 
 impl PageProgress {
-    /// Records the size of `reply` and the current end of `log`. Call this before the entries of
-    /// `reply` are applied.
+    /// Records the size of `reply`, and the current position of the state machine `log`. Call this
+    /// before the entries of `reply` are applied.
     pub(crate) fn before_applying(reply: &EntriesReply, log: &StateMachine) -> Self {
         let bytes = reply.entries.iter().map(|entry| entry.batch.len()).sum();
         let end = LogEnd::of(log);
@@ -72,7 +77,8 @@ impl PageProgress {
         }
     }
 
-    /// Records where `log` ends after the page. Returns whether any slot was delivered.
+    /// Records how far the state machine `log` has advanced after the page was applied. Returns
+    /// whether any slot was delivered.
     pub(crate) fn record_new_log_end(&mut self, log: &StateMachine) -> bool {
         self.log_end_after = LogEnd::of(log);
         self.log_end_after.slot != self.log_end_before.slot

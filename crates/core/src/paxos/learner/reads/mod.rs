@@ -44,9 +44,9 @@ const ROUNDS_PER_ROUND_TRIP_MAX: u32 = 16;
 /// The maximum number of queries to the acceptors (rounds) that wait for replies at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 32;
 
-/// The learner times its queries to the acceptors (rounds), but normally ignores those during
-/// writes, which include an acceptor's disk sync. After more than this many slow rounds in a row,
-/// it records their durations anyway.
+/// Limits how many slow queries to the acceptors (rounds) in a row are left out of the estimate of
+/// the round-trip time. A query that overlaps writes is normally left out, because it also waits
+/// for an acceptor's disk sync. Beyond this limit, its duration is recorded anyway.
 const IGNORED_SLOW_ROUNDS_MAX: u8 = 16;
 /// A query to the acceptors that takes at least this long counts as slow.
 const SLOW_ROUND_DURATION_MIN: Duration = FAR_ROUND_TRIP_MIN.saturating_mul(10);
@@ -64,6 +64,7 @@ const CATCH_UP_READ_TOKEN: ReadToken = ReadToken(u64::MAX);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HighestVote {
     pub(super) acceptor: AcceptorId,
+    /// The number that identifies the query to which the acceptor replies.
     pub(super) nonce: u64,
     pub(super) slot: Slot,
 }
@@ -71,16 +72,19 @@ pub(super) struct HighestVote {
 /// One request to the acceptors for their highest votes, and the reads that wait for it.
 #[derive(Debug)]
 struct ReadRound {
+    /// Identifies this query. The acceptors repeat the number in their replies.
     nonce: u64,
+    /// The reads that wait for the replies to this query.
     read_tokens: BTreeSet<ReadToken>,
     /// The acceptors that have replied.
     replied_acceptors: Tally,
     /// The highest slot in any reply so far.
     highest_voted_slot: Slot,
-    /// When the round began.
+    /// When the query was first sent to the acceptors.
     began_at: Instant,
-    /// The last slot that was delivered when the round began.
+    /// The last slot that was delivered when the query was first sent.
     delivered_at_start: Slot,
+    /// When to repeat the query if no quorum has replied.
     resend_at: Instant,
 }
 
@@ -90,18 +94,21 @@ struct ReadRound {
 pub(super) struct Reads {
     /// The nonce of the newest round, that is, of the last query to the acceptors.
     nonce: u64,
-    /// The reads that wait for the next round to begin. A running round cannot serve them, because
-    /// it may have asked the acceptors before they arrived.
+    /// The reads that wait for the next query to the acceptors. A running query cannot serve them,
+    /// because it may have been sent before they arrived.
     awaiting_next_round: BTreeSet<ReadToken>,
-    /// The running rounds, oldest first. Each round also serves the reads of all earlier ones.
+    /// The queries to the acceptors (rounds) that await a quorum, oldest first. Each also serves
+    /// the reads of all earlier ones.
     rounds: VecDeque<ReadRound>,
-    /// The shortest recent duration of a round, which shows whether the quorum is far away.
+    /// The shortest recent duration of a query to the acceptors, which shows whether the quorum is
+    /// far away.
     shortest_round_time: RecentMinimum,
-    /// How many rounds in a row have taken [`SLOW_ROUND_DURATION_MIN`] or longer.
+    /// How many queries to the acceptors in a row have taken [`SLOW_ROUND_DURATION_MIN`] or longer.
     slow_rounds_in_a_row: u8,
-    /// The acceptors whose replies completed the last round, and when it ended.
+    /// The acceptors that formed the quorum for the last query, and when that quorum was complete.
     last_quorum: Option<(Tally, Instant)>,
-    /// The reads whose round has ended, by the slot that must be delivered before they are ready.
+    /// The reads for which a quorum of acceptors has replied, by the slot that must be delivered
+    /// before they are ready.
     awaiting_delivery: BTreeMap<Slot, BTreeSet<ReadToken>>,
     /// The last delivered slot at the time when the learner caught up. `None` while
     /// [`CATCH_UP_READ_TOKEN`] is waiting.
@@ -129,6 +136,7 @@ impl Reads {
         self.awaiting_next_round.insert(CATCH_UP_READ_TOKEN);
     }
 
+    /// Returns whether the learner has every write that was confirmed before it started empty.
     pub(super) const fn has_caught_up(&self) -> bool {
         self.caught_up_at_slot.is_some()
     }
@@ -147,8 +155,8 @@ impl Reads {
         };
     }
 
-    /// Makes all reads wait for a new round, because the learner has entered a new epoch. Replies
-    /// of the old acceptors do not cover what is written in the new epoch.
+    /// Makes all reads wait for a new query to the acceptors, because the learner has entered a new
+    /// epoch. Replies of the old acceptors do not cover what is written in the new epoch.
     pub(super) fn requeue_for_new_epoch(&mut self) {
         self.last_quorum = None;
         self.shortest_round_time = RecentMinimum::default();
@@ -193,19 +201,21 @@ impl Reads {
         }
     }
 
+    /// Returns when a query to the acceptors must next be started or repeated, if at all.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let resend_at = self.rounds.back()?.resend_at;
         Some(self.next_round_at().map_or(resend_at, |at| at.min(resend_at)))
     }
 
-    /// Emits [`Effect::Ready`] for each read that waits for a slot which `log` has delivered.
+    /// Emits [`Effect::Ready`] for each read whose awaited slot the state machine `log` has now
+    /// applied.
     pub(super) fn release_ready_reads(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
         let slot = log.slot();
         let rest = self.awaiting_delivery.split_off(&slot.next());
         for token in std::mem::replace(&mut self.awaiting_delivery, rest).into_values().flatten() {
             if self.caught_up_at_slot.is_none() {
-                // Any ready read proves that the learner has caught up, and a caller's read may be
-                // ready before the learner's own.
+                // A new learner issues a read of its own to find out when it has caught up. But any
+                // ready read proves that, and a caller's read may be ready first.
                 self.caught_up_at_slot = Some(slot);
                 self.forget(CATCH_UP_READ_TOKEN);
             }
@@ -272,7 +282,8 @@ impl Reads {
             // All callers have given up, so stop asking.
             self.rounds.clear();
         }
-        // Older rounds need no repeat, because the newest round also serves their reads.
+        // Repeat only the newest query to the acceptors. Its replies also serve the reads of the
+        // older queries.
         if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
             round.resend_at = now + context.settings().resend;
             let is_silent = |acceptor| !round.replied_acceptors.contains(acceptor);
@@ -317,7 +328,8 @@ impl Reads {
         } = *round;
         self.record_round_time(now.since(began_at), highest_voted_slot > delivered);
         let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest_voted_slot };
-        // This round began after the reads of all earlier rounds arrived, so it serves them too.
+        // This query was sent after the reads of all earlier queries had arrived, so its quorum
+        // serves those reads too.
         let ended = if planted(Bug::CountOlderRound) { self.rounds.len() } else { position + 1 };
         let waiting = self.awaiting_delivery.entry(until).or_default();
         self.rounds.drain(..ended).for_each(|round| waiting.extend(round.read_tokens));

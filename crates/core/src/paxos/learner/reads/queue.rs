@@ -21,6 +21,7 @@ pub struct ReadQueue<T> {
     awaiting_quorum_round: BTreeMap<ReadToken, (Index, T)>,
     /// The reads that wait only until their index is delivered, lowest index first.
     awaiting_index: BTreeMap<(Index, ReadToken), T>,
+    /// The number of the token that was given to the newest read.
     last_token: u64,
 }
 

@@ -31,8 +31,9 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Records the state hash if the position of `log` has passed a multiple of `interval` since it
-    /// was at `before`. So all learners record hashes at the same positions, wherever they started.
+    /// Records the hash of the state machine `log`, if its position has passed a multiple of
+    /// `interval` since it was at `before`. So all learners record hashes at the same positions,
+    /// wherever they started.
     pub(super) fn take_if_due(&mut self, interval: u64, before: Index, log: &StateMachine) {
         let interval = interval.max(1);
         if log.position().get() / interval == before.get() / interval {
@@ -70,6 +71,8 @@ impl Checkpoints {
         }
     }
 
+    /// Takes the hashes that other learners have sent for positions that this learner had not
+    /// reached.
     pub(super) fn take_hashes_kept_for_later(&mut self) -> BTreeMap<Index, (LearnerId, u128)> {
         std::mem::take(&mut self.peer_hashes_ahead)
     }

@@ -15,7 +15,7 @@ const RECENT_HASHES_MAX: usize = 4096;
 pub(super) struct RecentHashes(VecDeque<(Slot, u128)>);
 
 impl RecentHashes {
-    /// Remembers the hash of `log`, which has just reached a later slot.
+    /// Remembers the hash of the state machine `log`, which has just advanced to a later slot.
     pub(super) fn record_hash(&mut self, log: &StateMachine) {
         if self.0.len() == RECENT_HASHES_MAX {
             self.0.pop_front();

@@ -18,16 +18,18 @@ const MILESTONES_MAX: usize = 1 << 14;
 pub(crate) struct KeyWriteSizes {
     /// An upper bound for the last slot that contains a key-value request.
     last_key_request_slot: Slot,
-    /// The slots in which the total size of slots with key-value requests grew by another
-    /// [`BYTES_PER_MILESTONE`]. Oldest first.
+    /// One slot number for every [`BYTES_PER_MILESTONE`] of delivered slots with key-value
+    /// requests, oldest first. Counting the entries after a slot estimates the bytes that were
+    /// written since.
     milestone_slots: VecDeque<Slot>,
     /// The bytes of slots with key-value requests since the last entry of `milestone_slots`.
     bytes_since_milestone: usize,
 }
 
 impl KeyWriteSizes {
-    /// Starts counting after the last slot of `log`. The contents of earlier slots are unknown. So
-    /// if `log` has ever applied a key-value request, its last slot is assumed to contain one.
+    /// Starts counting after the last slot that the state machine `log` has applied. The contents
+    /// of earlier slots are unknown. So if `log` has ever applied a key-value request, its last
+    /// slot is assumed to contain one.
     pub(super) fn new(log: &StateMachine) -> Self {
         let last_key_request_slot = if log.has_requests() { log.slot() } else { Slot::ZERO };
         Self { last_key_request_slot, milestone_slots: VecDeque::new(), bytes_since_milestone: 0 }

@@ -29,8 +29,9 @@ use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 /// The state machine of a learner, and what the learner remembers of the slots applied to it.
 #[derive(Debug)]
 pub(super) struct Replica {
-    /// The state after the last delivered slot.
+    /// The state machine: the result of applying the log through the last delivered slot.
     log: StateMachine,
+    /// The state hash after each recent slot, which other learners request for comparison.
     recent_hashes: RecentHashes,
     /// The state hashes that learners compare before format version 8.
     checkpoints: Checkpoints,
@@ -67,15 +68,18 @@ impl Replica {
         }
     }
 
+    /// Returns the state machine, which has applied the log through the last delivered slot.
     #[inline]
     pub(super) const fn log(&self) -> &StateMachine {
         &self.log
     }
 
+    /// Returns the estimate of how many bytes of delivered slots contain key-value requests.
     pub(super) const fn key_writes(&self) -> &KeyWriteSizes {
         &self.key_writes
     }
 
+    /// Returns whether the state machine is known to be wrong.
     #[inline]
     pub(super) const fn has_diverged(&self) -> bool {
         self.has_diverged
@@ -134,8 +138,8 @@ impl Replica {
         self.recent_hashes.record_hash(log);
         self.key_writes.record_slot(&delivered);
         for delivery in &mut delivered.deliveries {
-            // A large result is left out, or every learner would send a copy of it. The gateway
-            // fetches it from one learner instead.
+            // Leave a large result out of the notice to the gateway, because every learner would
+            // send a copy of it. The gateway fetches such a result from one learner instead.
             let result = delivery.answer.take().and_then(|result| {
                 if result.is_large() { result.shortened() } else { Some(*result) }
             });
@@ -150,7 +154,8 @@ impl Replica {
         Applied::Done
     }
 
-    /// Frees some of the memory of compacted history. The state stays the same.
+    /// Frees some of the memory that compacted revisions of the keys still occupy. `steps` limits
+    /// the work. The visible state does not change.
     pub(super) fn free_compacted_history(&mut self, steps: u64) {
         self.log.free(steps);
     }
@@ -162,7 +167,9 @@ impl Replica {
         self.log.take_store()
     }
 
-    /// Continues with the state from another learner's snapshot.
+    /// Replaces this learner's state machine with `log`, a state machine that was loaded from
+    /// another learner's snapshot. Also updates the state hashes that are kept for comparisons with
+    /// other learners.
     pub(super) fn replace_log(&mut self, log: StateMachine) {
         self.recent_hashes.record_hash(&log);
         self.checkpoints.forget_own_hashes();
@@ -174,8 +181,9 @@ impl Replica {
         !std::mem::replace(&mut self.has_diverged, true)
     }
 
-    /// Compares the stored hashes of learners that were ahead with this learner's own. Then sends
-    /// this learner's newest state hash to the other learners. Call this after slots were applied.
+    /// Compares state hashes (checkpoints) with the other learners. First checks the hashes that
+    /// arrived before this learner had reached their positions. Then sends this learner's newest
+    /// hash to the others. Call this after slots were applied.
     pub(super) fn compare_and_send_checkpoints(
         &mut self,
         context: &Context,
@@ -207,7 +215,7 @@ impl Replica {
     }
 }
 
-/// Emits the effects that report an applied slot and have it stored.
+/// Emits the effects for an applied slot: an event that reports it, and the request to store it.
 #[inline]
 pub(super) fn emit_delivered(delivered: Delivered, out: &mut Vec<Effect>) {
     let Delivered { slot, ballot, last_index, .. } = delivered;

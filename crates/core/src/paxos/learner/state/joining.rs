@@ -45,6 +45,7 @@ pub(crate) struct Joining {
 struct Backup {
     /// The first epoch of that cluster, without its members.
     epoch: Epoch,
+    /// The state machine that was restored from the backup.
     replica: Replica,
 }
 
@@ -54,6 +55,7 @@ impl Joining {
         Self { backup: Some(Box::new(Backup { epoch, replica })), ..Self::default() }
     }
 
+    /// Returns the state machine that was restored from a backup, if there is one.
     pub(super) fn replica(&self) -> Option<&Replica> {
         self.backup.as_ref().map(|backup| &backup.replica)
     }
@@ -68,7 +70,8 @@ impl Joining {
         self.backup.as_mut().map(|backup| backup.replica.take_store())
     }
 
-    /// Handles a message. Returns the next state of the learner, if the message settles its epoch.
+    /// Handles a message. Returns the learner's next state if the message completes the
+    /// confirmation of an epoch.
     pub(crate) fn receive(
         &mut self,
         common: &mut CommonState,
@@ -105,6 +108,8 @@ impl Joining {
         }
     }
 
+    /// Ends an iteration of the event loop. A joining learner only updates its timers, and reports
+    /// if it has caught up.
     pub(crate) fn flush(&self, common: &mut CommonState, now: Instant) {
         common.report_caught_up();
         let log = self.replica().map(Replica::log);
@@ -114,6 +119,7 @@ impl Joining {
         common.context.disk.assert_invariants(log.map_or(Slot::ZERO, StateMachine::slot));
     }
 
+    /// Does the periodic work that is due at `now`, such as asking the other nodes for the epoch.
     pub(crate) fn tick(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
         let CommonState { context, report_timer, catch_up, repair, ticks, history, .. } = common;
         if report_timer.restart_if_due(now, context.settings().report) {
@@ -220,8 +226,9 @@ impl Joining {
         Some(if context.peers.learners.contains(&LearnerId(from)) {
             Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
         } else if epoch.is_none() && self.must_not_form_empty_cluster {
-            // An older binary cannot read `Joins`, so the message is never sent to one. Such a
-            // proposer gets no reply, and so forms no cluster either.
+            // This proposer must not form an empty cluster, and `Joins` tells it so. The message is
+            // never sent to an older binary, which could not read it. Such a proposer gets no
+            // reply, and so forms no cluster either.
             Outbound::Proposer(ProposerId(from), ToProposer::Joins)
         } else {
             Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))

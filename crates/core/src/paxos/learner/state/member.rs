@@ -38,17 +38,20 @@ use crate::types::{
 /// catching up before it is added.
 #[derive(Debug)]
 pub(crate) struct Member {
+    /// The current epoch, with its quorums.
     membership: Membership,
+    /// This learner's copy of the state machine, with its recent hashes.
     replica: Replica,
+    /// The votes and values of the slots that are not delivered yet.
     votes: Votes,
     /// The highest ballot in any vote, chosen value or heartbeat.
     leader: Option<Ballot>,
-    /// The highest vote of each acceptor in this epoch. The learner sends each acceptor its own
-    /// highest vote, so that the acceptor notices if it has restarted from an old copy of its
-    /// directory.
+    /// The highest vote that was seen from each acceptor in this epoch. The learner reports it back
+    /// to that acceptor, which thus notices if it has restarted from an old copy of its directory.
     acceptor_high_water_marks: HighWaterMarks,
     /// Tells nodes in an older epoch about this one, and asks nodes in a newer epoch for theirs.
     epoch_announcer: EpochAnnouncer,
+    /// The progress that was last reported to the acceptors and proposers.
     reports: Reports,
     /// Compares this learner's state hash with those of the other learners.
     audit: StateAudit,
@@ -90,19 +93,23 @@ impl Member {
         &self.membership
     }
 
+    /// Returns the state machine, which has applied the log through the last delivered slot.
     #[inline]
     pub(super) const fn log(&self) -> &StateMachine {
         self.replica.log()
     }
 
+    /// Returns the highest ballot in any vote, chosen value or heartbeat.
     pub(crate) const fn leader(&self) -> Option<Ballot> {
         self.leader
     }
 
+    /// Returns the transfers of snapshots to other learners.
     pub(crate) const fn uploads(&self) -> &Uploads {
         &self.uploads
     }
 
+    /// Returns the transfers of snapshots to other learners, for modification.
     pub(crate) const fn uploads_mut(&mut self) -> &mut Uploads {
         &mut self.uploads
     }
@@ -127,7 +134,8 @@ impl Member {
         if context.disk.is_paused || catch_up.has_no_source_for_slots() {
             return true;
         }
-        // Count long transfers too, because the missing slots can be few but large.
+        // A long-running download also means that the learner is far behind, because the missing
+        // slots can be few but large.
         self.is_lagging(common)
             && (catch_up.highest_known_slot().beyond(self.delivered_slot())
                 > context.settings().window_slots
@@ -135,11 +143,11 @@ impl Member {
                 || catch_up.is_in_long_transfer(context.settings().resend))
     }
 
-    /// Creates a responder that confirms lease renewals while the learner applies a slow slot.
-    /// Returns `None` if it could confirm no renewal.
+    /// Creates a helper that confirms lease renewals while the learner is busy with a slot that
+    /// takes long to apply. Returns `None` if the helper could confirm no renewal.
     pub(crate) fn renewal_responder(&self, context: &Context) -> Option<RenewalResponder> {
-        // The responder can only count this epoch's votes. Those exist only for the slots after the
-        // seal, the slot that ended the previous epoch.
+        // The responder can only count votes of the current epoch. So the learner must already have
+        // delivered the slot that ended the previous epoch, which is called the seal.
         let is_past_seal = self.delivered_slot() >= self.membership.epoch().seal();
         (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
             .then(|| RenewalResponder::new(context, &self.membership, &self.votes, self.log()))
@@ -282,6 +290,8 @@ impl Member {
         );
     }
 
+    /// Does the work that is due at `now`: periodic reports, retries of reads, requests for missing
+    /// slots, and clock readings for leases.
     pub(crate) fn tick(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
         if common.report_timer.restart_if_due(now, common.context.settings().report) {
             self.run_reports_audit_and_repairs(common, now, out);
@@ -304,6 +314,7 @@ impl Member {
         }
     }
 
+    /// Returns when to call `tick` next.
     #[inline]
     pub(crate) fn deadline(&self, common: &CommonState) -> Instant {
         let mut deadline = common.deadline();
@@ -375,8 +386,9 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         if identity.epoch.as_ref() == Some(self.membership.epoch()) {
-            // Remind the acceptor of its highest vote. It may have joined this epoch with an old
-            // copy of its directory, and must notice that.
+            // Tell the acceptor the highest vote that this learner has seen from it. If the
+            // acceptor was restarted from an old copy of its directory, it then notices that it has
+            // lost votes.
             out.extend(
                 self.acceptor_high_water_marks.reminder_for(identity.acceptor).map(Effect::Send),
             );
@@ -491,6 +503,7 @@ impl Member {
         }
     }
 
+    /// Takes `ballot` as the leader's ballot, unless a higher one is known.
     fn observe_leader_ballot(&mut self, ballot: Ballot) {
         self.leader = self.leader.max(Some(ballot));
     }
@@ -689,8 +702,8 @@ impl Member {
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
         self.replica.replace_log(log);
-        // There is a gap between the old slots and the snapshot, so treat them as deleted even
-        // while they are still on disk.
+        // The installed snapshot does not continue the slots on disk: the slots in between are
+        // missing. So treat the old slots as deleted, even while their files still exist.
         common.context.disk.on_deleted(slot, start.deleted_index());
         if planted(Bug::ReportReceived) {
             common.context.disk.durable_slot = slot;
@@ -728,7 +741,8 @@ impl Member {
         self.reports.send_stored_replies(&common.context, safe_slot, &common.repair, out);
     }
 
-    /// Routes a message from another learner that looks for damage, or repairs it.
+    /// Routes a message from another learner that belongs to the comparison of state hashes, or to
+    /// the repair of damaged files.
     fn on_repair(
         &mut self,
         common: &mut CommonState,

@@ -75,11 +75,13 @@ impl State {
         }
     }
 
+    /// Returns the last delivered slot, or zero if the learner has no state machine yet.
     #[inline]
     pub(super) fn delivered_slot(&self) -> Slot {
         self.log().map_or(Slot::ZERO, StateMachine::slot)
     }
 
+    /// Returns the index of the last delivered value in the list, or zero without a state machine.
     pub(super) fn delivered_index(&self) -> Index {
         self.log().map_or(Index::ZERO, StateMachine::index)
     }
@@ -98,12 +100,17 @@ impl State {
 /// may have a state from a backup.
 #[derive(Debug)]
 pub(super) struct CommonState {
+    /// The configuration, the other nodes, and the state of the disk.
     pub(super) context: Context,
+    /// The timer for progress reports and the other periodic work.
     pub(super) report_timer: ReportTimer,
+    /// The linearizable reads that are waiting.
     pub(super) reads: Reads,
+    /// Tracks how far the learner is behind, and schedules the requests for missing slots.
     pub(super) catch_up: CatchUp,
     /// The snapshot that is being received from another learner, if any.
     pub(super) download: SnapshotDownload,
+    /// Fetches the values that were lost to disk damage, and queues repair actions.
     pub(super) repair: Repairs,
     /// Proposes the clock readings that make leases expire.
     pub(super) ticks: LeaseTicks,
@@ -152,8 +159,8 @@ impl CommonState {
         Fetcher::new(&mut self.catch_up, &mut self.download, &self.context, delivered)
     }
 
-    /// Once the learner has caught up and those slots are durable, queues a notification for the
-    /// writer of the log files. This happens only once.
+    /// Tells the writer of the log files that the learner has caught up, as soon as the slots that
+    /// it needed for that are durable. The notification is queued only once.
     #[inline]
     fn report_caught_up(&mut self) {
         if self.has_stored_catch_up() {

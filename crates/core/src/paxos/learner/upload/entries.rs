@@ -26,6 +26,7 @@ pub enum EntriesSource {
 pub struct DiskEntries {
     /// The position in the log at which the scan begins, at or before the first requested slot.
     pub mark: Mark,
+    /// The first slot of the page.
     from_slot: Slot,
     /// The last durable slot. The scan stops there.
     last_durable_slot: Slot,

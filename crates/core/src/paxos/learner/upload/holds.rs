@@ -33,6 +33,7 @@ pub(super) struct LogHolds(BTreeMap<LearnerId, LogHold>);
 struct LogHold {
     /// The furthest point that the learner has requested.
     furthest_progress: TransferProgress,
+    /// When the log may be deleted again, unless the download makes progress before then.
     expires_at: Instant,
 }
 
@@ -42,6 +43,7 @@ struct LogHold {
 struct TransferProgress {
     /// The learner needs the log after this slot.
     slot: Slot,
+    /// What the learner has requested: a part of the snapshot, or the slots after it.
     requested: RequestedData,
 }
 
@@ -113,8 +115,9 @@ impl LogHolds {
         learner: LearnerId,
         progress: TransferProgress,
     ) {
-        // A learner that was fetching slots and needs a snapshot again has lost its directory. That
-        // is a new transfer, which gets a new hold.
+        // Decide whether the request is progress, which keeps the log from deletion for longer. If
+        // a learner was already fetching slots and now needs a snapshot again, it has lost its
+        // directory. That is a new transfer, and counts as progress too.
         let is_further = |LogHold { furthest_progress, .. }: &LogHold| {
             progress > *furthest_progress
                 || progress.requested != RequestedData::Slots

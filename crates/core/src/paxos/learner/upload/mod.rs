@@ -24,7 +24,9 @@ use crate::types::{Epoch, Index, Instant, LearnerId, Slot};
 /// Another learner's request for the slots that it is missing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FetchRequest {
+    /// The learner that sent the request.
     pub(super) learner: LearnerId,
+    /// The first slot that the requesting learner is missing.
     pub(super) from_slot: Slot,
     /// The next part to send, if the requesting learner is downloading a snapshot from this
     /// learner.
@@ -58,10 +60,10 @@ impl Uploads {
         let empty_page =
             || Effect::Send(Outbound::Learner(to, entries_message(context, Vec::new())));
         if disk.condition.awaits_epoch && !planted(Bug::ShareBackupEarly) {
-            // Send nothing yet: this learner was restored from a backup, and has not stored the
-            // first epoch. With a copy of the backup, the others could change the members. If this
-            // learner then crashed, it could not tell from the later epoch that the cluster began
-            // with its backup.
+            // Send nothing yet: this learner was restored from a backup, and has not stored the new
+            // cluster's first epoch. Only that epoch shows which backup the cluster began with. If
+            // other learners got the data now, the cluster could move on to a later epoch. After a
+            // crash, this learner could then no longer verify that it belongs to the cluster.
             return empty_page();
         }
         let may_copy_state = audit.may_send_state_to(to);
@@ -107,6 +109,7 @@ impl Uploads {
         self.log_holds.held_slot(now)
     }
 
+    /// Returns the copies of the current state that other learners are downloading.
     pub(super) const fn state_offers_mut(&mut self) -> &mut StateOffers {
         &mut self.state_offers
     }

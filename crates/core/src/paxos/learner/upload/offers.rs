@@ -34,11 +34,13 @@ pub(crate) struct StateOffers(BTreeMap<LearnerId, StateOffer>);
 /// download.
 #[derive(Debug)]
 struct StateOffer {
+    /// The last slot that the copy of the state includes.
     slot: Slot,
     /// The highest offset that the other learner has requested.
     highest_requested_offset: u64,
     /// When the offer was made, last advanced, or failed. Its expiry counts from then.
     last_progress_at: Instant,
+    /// The stream that encodes the copy: not opened yet, in use, idle or failed.
     stage: StreamStage,
 }
 
@@ -83,7 +85,8 @@ impl StateOffers {
                 return None;
             }
             Some(offer) if offer.highest_requested_offset == 0 => offer,
-            // A learner that starts over gets the newest state.
+            // The other learner is beginning its download, or beginning it again, so it gets a copy
+            // of the newest state.
             Some(_) | None => {
                 let snapshot = replica.log().snapshot();
                 let slot = snapshot.slot();
@@ -195,9 +198,10 @@ fn should_offer_current_state(context: &Context, replica: &Replica, from_slot: S
     // would write several checkpoints while it applied them.
     let is_cheaper = missing_bytes > prompt_bytes.max(state_bytes / 10 * 9)
         || missing_bytes / 2 > state_bytes.max(prompt_bytes / 8);
-    // If the list has any values (`index` is not zero), send the slots as long as they exist, even
-    // if the state is smaller. Another learner may have deleted those values, and the receiver must
-    // prefer these slots to that learner's snapshot.
+    // Send the current state if the requested slots are deleted. If it is merely cheaper, send it
+    // only while the list of values is empty (`index` is zero). Otherwise the slots may contain
+    // values that a third learner has deleted, and the receiver must prefer the slots to that
+    // learner's snapshot.
     (from_slot <= deleted || is_cheaper && log.index() == Index::ZERO)
         && replica.key_writes().has_request_after(deleted)
         && context.state_part_bytes_max.is_some()
