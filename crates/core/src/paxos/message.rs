@@ -188,7 +188,8 @@ pub enum ToAcceptor {
         /// The proposed value.
         batch: Batch,
     },
-    /// Asks for the highest slot with a vote on disk. Linearizable reads need it.
+    /// Asks for the highest slot in which the acceptor has a vote on disk. A learner uses the
+    /// replies to find the slot that a linearizable read must wait for.
     HighestVote {
         /// Repeated in the reply, to match it with this request.
         nonce: u64,
@@ -244,7 +245,8 @@ pub enum ToPreVoteResponder {
     },
 }
 
-/// Whether an acceptor's journal is full, and which learners prevent it from being trimmed.
+/// Whether an acceptor's journal is full, and which learners lag so far behind that the acceptor
+/// cannot discard old votes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalPressure {
     /// Whether the journal has reached `journal.max_bytes`.
@@ -289,10 +291,10 @@ pub enum ToProposer {
         next_slot: Option<Slot>,
         /// The acceptor has trimmed the slots through this one. They are all chosen.
         trimmed_slot: Slot,
-        /// The slots of this page in which a vote for a manual ballot (`POST /accept`) has
+        /// The slots of this page in which an operator's manual proposal (`POST /accept`) has
         /// overwritten a vote for a real leader. Each slot comes with the highest ballot of such a
-        /// leader. A new leader needs these ballots to tell whether an earlier proposal to end the
-        /// epoch can no longer be chosen.
+        /// leader. A new leader needs these ballots to decide whether an earlier proposal to end
+        /// the epoch can still be chosen.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b (PMS §2.2).
@@ -342,8 +344,9 @@ pub enum ToProposer {
     /// Commands to be proposed. They come from a gateway, or from a learner, for example with a
     /// clock reading that lets leases expire.
     Submit {
-        /// Identifies the sending gateway process: this is its first session since it started. If
-        /// the session belongs to no gateway, the sender expects no reply.
+        /// Identifies the sending process, by the first session that its gateway opened after
+        /// starting. Other senders, such as learners, use a session of no gateway, and expect no
+        /// reply.
         session: SessionId,
         /// The sequence number of this message since the sender started, so that a proposer handles
         /// each message at most once.
@@ -419,8 +422,8 @@ pub enum Repair {
     Hash(Slot, u128),
     /// Asks for the values of the list from the first index through the second.
     FetchValues(Index, Index),
-    /// The reply to `FetchValues`. It carries the first of the requested values, as far as the
-    /// sender can read them.
+    /// The reply to `FetchValues`. It carries a prefix of the requested values, limited to those
+    /// that the sender can read.
     Values {
         /// The first index that was asked for.
         from: Index,
@@ -445,9 +448,11 @@ pub struct Identity {
     pub storage: StorageId,
     /// The epoch that the acceptor has joined.
     pub epoch: Option<Epoch>,
-    /// Whether the epoch has begun. From then on, the cluster can never have another first epoch.
-    /// `true` without an `epoch` means that the acceptor has lost its votes, and asks to be
-    /// readmitted.
+    /// Whether the epoch has begun. Once it has, the cluster can never be formed again with a
+    /// different first epoch.
+    ///
+    /// As a special case, `true` without an `epoch` means that the acceptor has lost its votes, and
+    /// asks to be readmitted.
     pub active: bool,
 }
 
@@ -546,7 +551,7 @@ pub enum ToLearner {
         index: Index,
         /// How many requests to the key-value store had been delivered at that point.
         requests: u64,
-        /// The hash of the state after the values up to `index` and the first `requests` requests.
+        /// The hash of the learner's state at the point given by `index` and `requests`.
         hash: u128,
     },
     /// Asks the learner to reply with `Stored` as soon as it has every slot through `slot` on disk.
@@ -565,8 +570,8 @@ pub enum ToLearner {
     AskEpoch,
     /// The sender's current epoch, if it knows one. Only an epoch that has begun is sent.
     Epoch(Option<Epoch>),
-    /// Read requests that a gateway forwards. `Learner` ignores them. The daemon's task that runs
-    /// the learner serves them, because it has access to the stored values.
+    /// Read requests that a gateway forwards. The daemon serves them outside the `Learner` state
+    /// machine, which has no access to the values on disk and ignores this message.
     Questions {
         /// The gateway that asks.
         gateway: NodeId,
@@ -699,8 +704,8 @@ impl Message {
                 | ToLearner::Chosen(Accepted { batch, .. }),
             ) => batch.format(),
             Self::Proposer(ToProposer::Promise { accepted, .. }) => highest_format(accepted),
-            // The commands determine the version. A leader would copy them into a batch even if it
-            // could not read them.
+            // The message needs the highest format version of its commands. Otherwise a leader with
+            // an older binary would propose commands that it cannot read.
             Self::Proposer(ToProposer::Submit { commands, .. }) => {
                 commands.iter().map(Submission::format).max().unwrap_or_default()
             }
@@ -732,7 +737,7 @@ impl Message {
 /// A part of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPart {
-    /// The last slot that the snapshot covers. It identifies the snapshot of a learner.
+    /// The last slot that the snapshot covers. It distinguishes the snapshots of one learner.
     pub slot: Slot,
     /// The position of the part, in bytes from the beginning of the snapshot.
     pub offset: u64,
@@ -837,7 +842,7 @@ pub enum RejectReason {
 pub enum ToGateway {
     /// The outcomes of delivered commands.
     Notices {
-        /// The learner that delivered them.
+        /// The learner that has applied the commands.
         learner: LearnerId,
         /// One outcome for each command.
         notices: Vec<Notice>,
@@ -845,9 +850,9 @@ pub enum ToGateway {
     /// The proposer has refused these commands without proposing them. So this attempt certainly
     /// did not apply them.
     Refused {
-        /// The proposer that returns them.
+        /// The proposer that has refused the commands.
         proposer: ProposerId,
-        /// The number of the message that contained them.
+        /// The number of the `Submit` message that contained the commands.
         number: u64,
         /// The ids of the commands.
         ids: Vec<CommandId>,
@@ -857,9 +862,9 @@ pub enum ToGateway {
     /// The proposer has proposed these commands, but stopped leading before it saw them chosen.
     /// They may still be chosen.
     Abandoned {
-        /// The proposer that returns them.
+        /// The proposer that has stopped leading.
         proposer: ProposerId,
-        /// The number of the message that contained them.
+        /// The number of the `Submit` message that contained the commands.
         number: u64,
         /// The ids of the commands.
         ids: Vec<CommandId>,

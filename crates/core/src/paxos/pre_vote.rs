@@ -57,6 +57,7 @@ pub struct PreVoteResponder {
     assume_leader_until: Instant,
     /// The epoch in which the responder last replied.
     epoch: Option<EpochId>,
+    /// The highest ballot that the acceptor is known to have promised.
     promised: Option<Ballot>,
     /// The ballot and the arrival time of the last heartbeat that was not ignored.
     last_heartbeat: Option<(Ballot, Instant)>,
@@ -167,8 +168,8 @@ impl PreVoteResponder {
 
     /// Records a heartbeat of the leader with `ballot`.
     pub fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
-        // A lower ballot replaces a higher one only if the higher one has been silent for a
-        // timeout.
+        // Accept a heartbeat with a lower ballot only if the leader with the higher ballot has been
+        // silent for a timeout.
         let is_better =
             |(last, at): (Ballot, Instant)| ballot >= last || now.since(at) > self.timeout;
         if self.last_heartbeat.is_none_or(is_better) {
@@ -212,8 +213,8 @@ impl PreVoteResponder {
         self.promised
     }
 
-    /// Returns whether a proposer other than `asker` may be the leader, in which case the grace
-    /// period applies.
+    /// Returns whether a proposer other than `asker` may be the leader. Only then does a newly
+    /// started responder assume that a leader is alive.
     ///
     /// A leader has the promises of a quorum, so at least one responder in every quorum knows its
     /// ballot. The exception is an epoch after the first, which has a leader before any promise is

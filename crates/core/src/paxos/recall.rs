@@ -60,8 +60,8 @@ impl TrimmedVoteFetches {
         let history = self.0.entry(learner).or_default();
         history.request_count = match *from_slot {
             slot if slot == history.slot => history.request_count.saturating_add(1),
-            // The learner has used the last page of votes and wants the next one, so read the
-            // journal at once.
+            // The learner's request continues from the votes that were last read from the journal
+            // for it. So it is making progress, and the next votes are read without delay.
             slot if (history.slot..=history.sent_page_end).contains(&slot) => {
                 REQUESTS_BEFORE_JOURNAL_READ
             }
@@ -76,7 +76,8 @@ impl TrimmedVoteFetches {
             return;
         }
         let page = read_trimmed_votes(acceptor, journal, *from_slot);
-        // A page without the requested slot would not let the learner continue.
+        // Send the votes only if they include the requested slot. The learner cannot use later
+        // slots without it.
         if let Some(last) = page.keys().next_back().filter(|_| page.contains_key(from_slot)) {
             history.sent_page_end = last.next();
             *next_slot = Some(last.next()).filter(|next| *next <= acceptor.highest_vote());

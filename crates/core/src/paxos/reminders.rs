@@ -21,9 +21,10 @@ impl HighWaterMarks {
         *highest = (highest.0.max(ballot), highest.1.max(slot));
     }
 
-    /// Returns `message`. If it tells an acceptor to join an epoch, it is followed by a reminder of
-    /// that acceptor's highest reported ballot and slot. An acceptor ignores reminders until it is
-    /// in the epoch, so an earlier one had no effect.
+    /// Returns `message`, possibly followed by a reminder. The reminder repeats the highest ballot
+    /// and slot that an acceptor has reported, so that it notices lost votes. It is added if
+    /// `message` tells an acceptor to join an epoch, because the acceptor ignores all reminders
+    /// until it has joined.
     pub(super) fn with_reminder(&self, message: Outbound) -> impl Iterator<Item = Outbound> {
         let reminder = if let Outbound::Acceptor(acceptor, ToAcceptor::Begun { .. }) = &message {
             self.reminder_for(*acceptor)

@@ -40,9 +40,9 @@ pub enum Switch {
     /// Quarantine the old journal, and continue under the replacement identity with an empty
     /// journal.
     Adopt,
-    /// Keep the original identity, and store this epoch number as [`Standby::own_epoch`]. If the
-    /// journal becomes unreadable again, the number keeps a late announcement of an earlier epoch
-    /// from causing a switch to the replacement identity.
+    /// Keep the original storage identity, and store this epoch number as [`Standby::own_epoch`].
+    /// Announcements of earlier epochs may still arrive, and may name the replacement identity. The
+    /// stored number lets the acceptor ignore them, even if its journal becomes unreadable again.
     Stay(u64),
 }
 
@@ -84,7 +84,9 @@ impl Standby {
 /// The schedule for retrying unreadable files, with exponential backoff.
 #[derive(Debug, Clone, Copy)]
 pub struct Rereads {
+    /// When to try reading the files again.
     retry_at: Instant,
+    /// Lengthens the wait after each attempt.
     backoff: Backoff<5>,
 }
 

@@ -77,9 +77,9 @@ impl KnownTerms {
 
     /// Records a learner's announcement that `term` began at `revision`.
     ///
-    /// That revision is ambiguous: a learner that stopped just before the term is at that revision
-    /// too. So the revision counts as part of the new term only if the announcing learner
-    /// `serves_reads` for this node.
+    /// A response at exactly that revision may also come from a learner that is still in the
+    /// previous term. So the revision counts as part of the new term only if the announcing learner
+    /// is the one that `serves_reads` for this node.
     pub fn hear(&mut self, (term, revision): (u64, Revision), serves_reads: bool) {
         let includes_first = serves_reads || planted(Bug::BorrowTerm);
         let from = if includes_first { revision } else { revision.next() };

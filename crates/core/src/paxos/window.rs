@@ -76,23 +76,25 @@ pub(super) struct Window {
     last_measurement: Option<ThroughputMeasurement>,
 }
 
-/// How long a backlog of writes took.
+/// A measurement of the throughput: how many bytes were in flight, and how long they took.
 #[derive(Debug, Clone, Copy)]
 struct ThroughputMeasurement {
     /// The bytes that were in flight when the measured write was sent.
     bytes: usize,
-    /// The time until the reply to that write arrived.
+    /// The time until the reply to the measured write arrived.
     took: Duration,
+    /// When this measurement becomes too old to use.
     expires_at: Instant,
 }
 
 /// One write's share of the bytes in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowShare {
+    /// The size of the write, in bytes.
     bytes: usize,
-    /// The bytes that were in flight when this write was sent, including its own, and the time from
-    /// which their transfer is timed. `None` after an outage, which makes the measurement
-    /// meaningless.
+    /// The start of a throughput measurement: the bytes in flight when this write was sent,
+    /// including its own, and the time from which they are timed. `None` after an outage, which
+    /// makes the measurement meaningless.
     backlog_when_sent: Option<(usize, Instant)>,
     /// Whether the limit on bytes in flight was at [`WINDOW_BYTES_MIN`] when the write was sent.
     was_sent_in_smallest_window: bool,
@@ -167,8 +169,8 @@ impl Window {
         } else if bytes <= SMALL_BACKLOG_BYTES_MAX && self.bytes <= WINDOW_BYTES_MIN {
             self.latency * 2 + LATENCY_INCREASE_STEP
         } else {
-            // The write has waited for other writes, including later ones in the same message. So
-            // its time must not raise the latency.
+            // This write was queued with other writes, so its duration overstates the latency. It
+            // may lower the estimate, but must not raise it.
             self.latency
         };
         self.latency = took.min(latency_max).min(LATENCY_ESTIMATE_MAX);
@@ -236,6 +238,7 @@ impl Window {
     }
 }
 
+/// Returns `span` in whole milliseconds.
 fn millis(span: Duration) -> usize {
     span.as_millis().try_into().unwrap_or(usize::MAX)
 }

@@ -23,8 +23,8 @@ pub struct Bookmark {
 }
 
 impl Bookmark {
-    /// Returns a digest that identifies the command that wrote a value, without revealing that
-    /// command. The reader may have no permission to see the value.
+    /// Returns a digest of `write`, the id of the command that wrote a value. Readers get only the
+    /// digest, because they may have no permission to see that value or its command.
     #[must_use]
     pub fn digest(write: CommandId) -> u64 {
         xxh3_64(&[&write.session.0.as_bytes()[..], &write.sequence.0.to_le_bytes()].concat())

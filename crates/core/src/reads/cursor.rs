@@ -16,10 +16,10 @@ const FAILURES_WITHOUT_PROGRESS_MAX: u32 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aborted;
 
-/// What the learner must send next.
+/// What must be read next from the learner that sends a long response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// The length of a part.
+    /// The length prefix of the next part of the response.
     Length,
     /// At most this many bytes of the current part.
     Bytes(usize),
@@ -39,7 +39,7 @@ pub struct Cursor {
     response_bytes: u64,
     /// The total size of the parts that have not begun, in bytes.
     unstarted_parts_bytes: u64,
-    /// How many parts have begun.
+    /// How many parts of the response have begun to arrive.
     parts_begun: u64,
     /// The length of the current part, in bytes.
     part_length: usize,
@@ -71,7 +71,7 @@ impl Cursor {
         }
     }
 
-    /// Whether the last part has begun.
+    /// Whether the last part of the response has begun to arrive.
     #[must_use]
     pub const fn has_begun_all(&self) -> bool {
         self.unstarted_parts_bytes == 0
@@ -107,8 +107,8 @@ impl Cursor {
             self.part_length = length;
             self.part_bytes_delivered = 0;
         } else if length != self.part_length || length == 0 {
-            // A learner that resumes must repeat the unfinished part with the same length, and no
-            // part is empty.
+            // The length is invalid. No part of a response is empty, and a learner that takes over
+            // from a failed one must resend the unfinished part with the same length.
             return Err(Aborted);
         }
         self.part_bytes_received = Some(0);

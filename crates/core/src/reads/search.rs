@@ -27,17 +27,18 @@ const PAUSE_BEFORE_ASKING_ALL_AGAIN: Duration = Duration::from_millis(50);
 pub enum Route {
     /// Over the persistent connection between the nodes. Only for short responses.
     Link,
-    /// Within the process.
+    /// By a direct call to the learner that runs in this process.
     Local,
     /// Over HTTP, for responses of any size.
     Http,
 }
 
-/// The properties of a read that affect the search.
+/// The properties of a read that decide which learners are asked, how, and for how long.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Read {
-    /// The routes that can carry the read, cheapest first.
+    /// The transports that can carry the read (such as the link between nodes, or HTTP), cheapest
+    /// first.
     pub routes: &'static [Route],
     /// The caller's timeout.
     pub timeout: Duration,
@@ -47,8 +48,8 @@ pub struct Read {
     pub floor: Revision,
     /// A learner that was slow or has failed. It is tried last among the reachable learners.
     pub slow: Option<LearnerId>,
-    /// Whether the read waits out a short loss of the leader. If so, the node counts as cut off
-    /// from the cluster only after a long outage.
+    /// Whether the read keeps waiting while the leader is briefly unreachable. If so, this node is
+    /// treated as disconnected from the cluster only after a long outage.
     pub is_patient: bool,
 }
 
@@ -70,13 +71,17 @@ impl Read {
 /// A learner, as a client node sees it.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
+    /// The learner's id.
     id: LearnerId,
+    /// Whether this node's persistent connection to the learner is up.
     is_link_up: bool,
+    /// Whether the learner runs in this process.
     is_local: bool,
+    /// Whether this learner has been asked over HTTP, and whether that request has finished.
     http_state: HttpState,
 }
 
-/// The state of the HTTP request to one learner, within the current pass over all learners.
+/// The state of the HTTP request to one learner. It is reset when the search starts over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HttpState {
     /// The learner has not been asked yet.
@@ -119,7 +124,7 @@ pub fn in_order(me: NodeId, mut learners: Vec<Candidate>) -> Vec<Candidate> {
 pub struct Attempt {
     /// The learner to ask.
     pub learner: LearnerId,
-    /// The route by which to ask.
+    /// The transport that carries the request: the link between the nodes, a local call, or HTTP.
     pub route: Route,
     /// How long the learner may take to become ready for the read.
     pub timeout: Duration,
@@ -127,21 +132,23 @@ pub struct Attempt {
     pub floor: Revision,
 }
 
-/// How an attempt has ended.
+/// The result of one request to one learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
     /// The learner responded, with this revision if the response has one.
     Served(Option<Revision>),
-    /// The learner does not serve this read by this route.
+    /// The read was not served over the transport that was tried, for example because the response
+    /// is too long for the link between the nodes. The search continues, and does not mark the
+    /// learner as slow.
     Declined,
     /// The learner was slow, or has failed.
     Failed,
 }
 
-/// The next action for the code that drives a search.
+/// The next action that the caller of `Search::step` must perform to get a read served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Begin this attempt. Only HTTP attempts run concurrently.
+    /// Send this request to a learner. Only HTTP requests run concurrently.
     Ask(Attempt),
     /// Begin a *probe*: an empty linearizable read that tests whether a quorum is reachable. It
     /// replaces any previous probe. A missing leader or a slow read does not prove that the quorum
@@ -162,9 +169,9 @@ pub enum Step {
 /// The state of the probe, an empty read that tests whether a quorum is reachable.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
-    /// No probe is running, and the next may begin at this time.
+    /// No test read for a quorum is running, and the next one may begin at this time.
     NotBefore(Instant),
-    /// The read fails at this time, unless the running probe finds a quorum first.
+    /// The caller's read fails at this time, unless the running test read reaches a quorum first.
     FailsAt(Instant),
 }
 
@@ -179,10 +186,12 @@ enum Probe {
 /// learner responded below the read's minimum revision.
 #[derive(Debug)]
 pub struct Search {
+    /// The requirements of the read, such as its timeout and its minimum revision.
     read: Read,
+    /// The learners that can serve the read, in order of preference.
     learners: Vec<Candidate>,
     began_at: Instant,
-    /// The routes that are left to try before the search starts over.
+    /// The transports (link, local call, HTTP) that are left to try before the search starts over.
     remaining_routes: &'static [Route],
     /// When the next attempt may begin. `None` while the search must wait for a running attempt.
     next_attempt_at: Option<Instant>,
@@ -190,6 +199,7 @@ pub struct Search {
     attempt_to_retry: Option<Attempt>,
     /// How many responses were below the read's minimum revision.
     lagging_responses: usize,
+    /// The state of the empty test read that checks whether a quorum is reachable.
     quorum_probe: Probe,
 }
 
@@ -326,8 +336,8 @@ impl Search {
         }
     }
 
-    /// Starts over at the time `at` with all routes and learners. Attempts that are still in flight
-    /// are not repeated.
+    /// Starts over at the time `at`, so that every transport and every learner is tried again.
+    /// Requests that are still in flight are not repeated.
     fn begin_round(&mut self, at: Instant) {
         self.remaining_routes = self.read.routes;
         self.next_attempt_at = Some(at);
@@ -339,6 +349,8 @@ impl Search {
         }
     }
 
+    /// Records the state of the HTTP request to the learner of `attempt`. Does nothing if the
+    /// attempt did not use HTTP.
     fn set_http_state(&mut self, attempt: Attempt, http_state: HttpState) {
         if attempt.route == Route::Http
             && let Some(learner) =

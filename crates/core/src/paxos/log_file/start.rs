@@ -1,5 +1,5 @@
-//! Where a learner's log begins: a snapshot point (a cut), and the value files that keep the list's
-//! values from before it.
+//! Where a learner's log begins. That is a snapshot, before which all slots are deleted, plus the
+//! value files that preserve the values of those slots.
 //!
 //! The checkpoint contains the start too. The separate file `start` lets the start move without a
 //! new checkpoint, and the later of the two applies. The file, and a transfer that has value files,
@@ -49,8 +49,8 @@ impl LogStart {
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
         let place = |start: &Self| (start.cut.slot, start.deleted_index());
-        // Two starts at the same place differ only after a repair. The repaired one has new value
-        // files, with higher numbers.
+        // Two starts with the same slot and deleted index differ only after a repair. A repair
+        // writes new value files, so the start with the highest file number is the later one.
         let newest = |start: &Self| start.volumes.iter().map(|value_file| value_file.number).max();
         place(self) < place(other)
             || place(self) == place(other)
@@ -63,7 +63,7 @@ impl LogStart {
         self.volumes.iter().filter(|value_file| value_file.is_hole())
     }
 
-    /// Returns whether `mark` points to data that the log still has.
+    /// Returns whether the log position `mark` points to data that has not been deleted.
     #[must_use]
     pub fn has(&self, mark: Mark) -> bool {
         match ValueFile::number_of(mark.position.generation) {

@@ -23,17 +23,19 @@ use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{Epoch, Slot};
 
-/// A generated value file ends after this many bytes of slots were read for it. The log may have
-/// few list values among many key writes. Without this limit, one part could then take so long that
-/// the receiver gives up.
+/// A generated value file ends after this many bytes of the log were scanned for it. The log may
+/// consist mostly of key-value writes, which add nothing to the file. Without this limit, filling
+/// one file could take so long that the receiver gives up.
 const SCANNED_BYTES_PER_FILE_MAX: usize = 8 << 20;
 
-/// Generates the bytes with which one fixed state is sent to another learner (a transfer). Call
+/// Encodes a learner's state for another learner, as a stream of bytes that is sent in parts. Call
 /// [`StateStream::part`] with ascending offsets. The calls are slow, and can run on any thread.
 #[derive(Debug)]
 pub struct StateStream {
+    /// The fixed state that is being sent.
     input: StreamInput,
-    /// The layout of the transfer, once the first call has measured it.
+    /// The sizes and offsets of the data to send. `None` until the first call of `part` has
+    /// computed them.
     layout: Option<TransferLayout>,
     /// The current run of the encoder. It starts over if an earlier part is requested.
     pass: EncodingPass,
@@ -48,7 +50,9 @@ pub struct StateStream {
 /// the same bytes.
 #[derive(Debug)]
 struct StreamInput {
+    /// The epoch that is sent along with `state`.
     epoch: Epoch,
+    /// The snapshot of the state machine to send.
     state: Snapshot,
     /// Where the sender's log begins. The value files that it lists are sent unchanged.
     start: LogStart,
@@ -76,10 +80,11 @@ struct EncodingPass {
     /// The ranges of slots with values that are still to be read from disk. Each is the position at
     /// which it begins, and the slot before which it ends.
     unread_disk_ranges: VecDeque<(Mark, Slot)>,
+    /// The slots that are still to be encoded, and are in memory instead of on disk.
     unread_memory_entries: VecDeque<Arc<StoredEntry>>,
     /// Collects the values that were read into value files, in memory only.
     packer: Packer,
-    /// The bytes of the slots that were read for the current value file.
+    /// How many bytes of the log were scanned to fill the current value file.
     scanned_bytes: usize,
     /// Verifies that no value of the list is missing from the output.
     check: ListCheck,

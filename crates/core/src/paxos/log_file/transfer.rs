@@ -25,12 +25,11 @@ const SNAPSHOT_READ_BYTES: usize = 1 << 20;
 /// Where the sender finds the bytes for one part of the data that it sends to another learner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransferSource {
-    /// The part is in the encoded `LogStart`. The variant holds its bytes from the requested offset
-    /// on.
+    /// The requested offset lies in the encoded `LogStart`. Holds its bytes from that offset on.
     Start(Bytes),
-    /// The part is in this value file, at this offset.
+    /// The requested bytes are in this value file, at this offset.
     Volume(Generation, u64),
-    /// The part is in the snapshot at which the log begins, at this offset.
+    /// The requested bytes are in the snapshot at which the log begins, at this offset.
     Snapshot(u64),
 }
 
@@ -117,6 +116,7 @@ impl Unpacked {
         Some(Self::of(checkpoint, &[]))
     }
 
+    /// Combines a decoded snapshot and its value files into a log that begins at that snapshot.
     fn of(Checkpoint { epoch, log, .. }: Checkpoint, volumes: &[ValueFile]) -> Self {
         let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
         Self { epoch, log, start: LogStart { cut, volumes: volumes.into() } }
@@ -232,9 +232,10 @@ impl<S: Storage> LogFile<S> {
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
         let Transfer { volumes, snapshot_offset, .. } = Transfer::read_layout(read)?;
-        // Values can be recorded as missing only from format version 8 on. The quarantined files
-        // can prove that version too, if their batch headers have a salt (a random marker), which
-        // earlier versions do not write.
+        // Find the values that this learner already has, in its log or in quarantined (damaged)
+        // files. Skipping them means recording them as missing, which needs format version 8. A
+        // quarantined file proves that version if its batch headers have a salt (a random marker),
+        // because earlier versions write none.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
         let own = self.start().deleted_index().next()
             ..=in_log.max(self.repairs.last_quarantined_index())?;
@@ -270,10 +271,10 @@ impl<S: Storage> LogFile<S> {
         let state = transfer.decode_snapshot(Decoder::default(), read)?;
         let deleted =
             volumes.first().map_or(state.log.index(), |value_file| value_file.first.previous());
-        // The sender may have deleted old values that this learner keeps. Record them as missing (a
-        // hole), so that a repair restores them from this learner's old files. Do that only if this
-        // learner has all values up to the sender's first one. Otherwise no learner could supply
-        // the rest.
+        // The sender may have deleted old values that this learner must keep. Record them as
+        // missing, so that a repair restores them from this learner's old files. Do that only if
+        // this learner's values reach up to the sender's first value. Otherwise no learner could
+        // supply the values in between.
         if self.keeps_all_values
             && deleted <= self.index
             && state.log.format() >= FormatVersion::REPAIRS

@@ -29,9 +29,10 @@ const BATCHES_PER_FILE_MIN: usize = 4;
 /// The approximate size of an entry without its commands, in bytes.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// Describes a value file, which holds old values of the list from deleted slots. It can also
-/// describe a *hole*: a range of lost values, which has no file. A value file has at least one
-/// value, and never changes.
+/// Describes a value file. When old slots are deleted from the log, the values that they appended
+/// are preserved in such files. A value file has at least one value, and never changes.
+///
+/// This type can also describe a *hole*: a range of lost values, which has no file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValueFile {
     /// The number of the file. A file that was written later has a higher number.
@@ -64,8 +65,8 @@ impl ValueFile {
         Mark { slot: self.slot, index: self.first, position }
     }
 
-    /// Returns the `Generation` (the id of a log file) under which positions and batch headers
-    /// refer to the value file with this number.
+    /// Converts the number of a value file into a `Generation`, the type of file id that log
+    /// positions and batch headers use.
     #[must_use]
     pub const fn generation_of(number: u64) -> Generation {
         Generation::new(VALUE_FILE_BIT | number)
@@ -133,6 +134,7 @@ impl ValueFile {
 pub struct Packer {
     /// The size at which a value file is full.
     target_file_bytes: usize,
+    /// The number for the next value file.
     next_number: u64,
     /// The value files that were written, and the ranges of lost values (holes) between them.
     written_files: Vec<ValueFile>,
@@ -209,8 +211,8 @@ impl Packer {
         Ok(())
     }
 
-    /// Returns a hole that marks the values of `value_file` as lost. The hole gets the next unused
-    /// file number.
+    /// Returns a placeholder (a hole) that marks the values of `value_file` as lost. The
+    /// placeholder gets the next unused file number.
     pub(super) const fn numbered_hole(&mut self, value_file: ValueFile) -> ValueFile {
         self.next_number += 1;
         ValueFile { number: self.next_number - 1, bytes: 0, ..value_file }

@@ -25,12 +25,12 @@ use crate::types::{EpochId, Index, Slot};
 /// A place in which a repair looks for intact entries.
 #[derive(Debug)]
 pub(super) enum RepairSource {
-    /// A file that this repair replaces, and the indices that the file should contain.
+    /// A log file that this repair replaces, and the indices of the values that it should contain.
     Replaced(Generation, RangeInclusive<Index>),
-    /// A file that this repair only quarantines, because the disk has no space for all copies. A
-    /// later job reads it.
+    /// A file that this repair moves into quarantine without reading it, because the disk has no
+    /// space to copy its values now. A later repair job reads it.
     Deferred(Generation),
-    /// A quarantined file.
+    /// A file that is already in quarantine, where it is kept until its contents are safe.
     Quarantined(Generation),
     /// Entries that another learner has sent.
     Fetched(Vec<StoredEntry>),
@@ -39,7 +39,7 @@ pub(super) enum RepairSource {
 /// The final write, by which a repair takes effect.
 #[derive(Debug)]
 pub(super) enum FinalWrite {
-    /// Replace the file `start`, if the value files have changed.
+    /// Rewrite the file named `start`, which lists the value files, if that list has changed.
     Start,
     /// Write a new snapshot of this state, at which the log then begins.
     Snapshot(Box<(Snapshot, Summary)>),
@@ -59,6 +59,7 @@ pub(super) struct ValueRepair {
     pub(super) have_value_files_changed: bool,
     /// The files and fetched entries that are still to be searched for lost values.
     pub(super) sources: VecDeque<RepairSource>,
+    /// The write that makes the repair take effect, after all sources are read.
     pub(super) final_write: FinalWrite,
     /// Writes the recovered values into new value files.
     pub(super) packer: Packer,
@@ -71,6 +72,7 @@ pub(super) struct ValueRepair {
     pub(super) epoch: Option<EpochId>,
     /// The slot after the log's last durable slot.
     pub(super) next_slot: Slot,
+    /// What this job has found out so far about the files that it has read.
     pub(super) findings: RepairFindings,
 }
 
@@ -78,7 +80,8 @@ pub(super) struct ValueRepair {
 /// job finishes.
 #[derive(Debug, Default)]
 pub(super) struct RepairFindings {
-    /// The replaced files that were quarantined, because some of their values are still missing.
+    /// The replaced files that were kept in quarantine instead of being deleted, because some of
+    /// their values are still missing.
     pub(super) replaced_and_quarantined: Vec<Generation>,
     /// The quarantined files that were read. Each comes with the ranges of its slots that cannot be
     /// delivered yet, because they do not directly follow the end of the log.
@@ -105,6 +108,8 @@ pub(super) struct QuarantinedRange {
 }
 
 impl QuarantinedRange {
+    /// Returns the range that a file with these `entries` may cover, or `None` if there are no
+    /// entries.
     fn of(entries: &[StoredEntry]) -> Option<Self> {
         let (first, last) = entries.first().zip(entries.last())?;
         let after = last.list_only().map_or(last.first_index, |(_, index)| index.next());
@@ -183,8 +188,8 @@ impl ValueRepair {
             RepairSource::Quarantined(file) => {
                 let mut entries = self.salvage_entries(FileId::Aside(file), reader)?;
                 self.fill_holes(files, &entries)?;
-                // The entries of a value file omit the writes of keys, so they must never be
-                // delivered as slots.
+                // Never deliver the entries of a value file as recovered slots. They are
+                // incomplete, because value files omit the key-value writes.
                 entries.retain(|entry| {
                     entry.slot >= self.next_slot && ValueFile::number_of(file).is_none()
                 });
@@ -266,7 +271,8 @@ impl ValueRepair {
         hole: ValueFile,
         entries: &[StoredEntry],
     ) -> Result<Option<Vec<ValueFile>>, StorageError> {
-        // The last slot and the last index of the hole that have been processed so far.
+        // How far the range of lost values has been processed: the last slot and the last index so
+        // far.
         let mut slot = hole.slot.previous();
         let mut index = hole.first.previous();
         for entry in entries {

@@ -184,9 +184,9 @@ impl MembershipDraft {
 
     /// Applies an edit of the configuration file.
     ///
-    /// If the edit also adds machines, a deleted machine stays until a new one is promoted in its
-    /// place. It is removed at once only if it conflicts with a machine that the edit adds or
-    /// changes.
+    /// If the edit both adds and deletes machines, the deleted machines stay until a new machine
+    /// gets a vote in their place. The exception is a deleted machine that conflicts with an added
+    /// or changed one, which is removed at once.
     fn apply_file_edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
         // Validate the edit again, because machines with an older binary may agree on an invalid
         // one.
@@ -220,9 +220,8 @@ impl MembershipDraft {
                 });
             }
         }
-        // If the edit adds machines, the first new one also replaces the deleted machines that are
-        // left in `leaving`. They are removed when it is promoted. If the edit adds none, remove
-        // them now.
+        // `leaving` holds the deleted machines that are still members. If the edit adds machines,
+        // these are removed when the first new machine gets its vote. Otherwise remove them now.
         match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove_machines(is_deleted),
@@ -239,8 +238,9 @@ impl MembershipDraft {
             free.push(entry.machine.nodes);
             removed.push(entry);
         }
-        // Cancel pending replacements of the removed machines. A configuration file may reuse such
-        // a number for a new machine, which must not be replaced by mistake.
+        // Other entries may be marked as replacing the removed machines. Clear those marks, because
+        // a configuration file may reuse a removed machine's number for a new machine, which would
+        // then be replaced by mistake.
         for entry in entries {
             entry
                 .replaces

@@ -14,8 +14,8 @@ use crate::types::planted::{Bug, planted};
 pub struct File {
     /// The machines that the file lists, one *line* for each.
     pub lines: Vec<Machine>,
-    /// The numbers of the machines that the new entries in this file replace. They are named
-    /// explicitly, because the previous version of the file may not have listed them.
+    /// The numbers of the old machines that this file's new entries replace. The numbers are stored
+    /// here because the previous version of the file may not have listed those machines.
     pub replaced: Vec<u64>,
 }
 
@@ -23,7 +23,8 @@ pub struct File {
 /// machines. One such line invalidates the whole edit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VoidLine {
-    /// The line conflicts with another machine. Holds the names of both.
+    /// This entry of the configuration file conflicts with another machine. Holds the names of both
+    /// machines.
     #[error("{0} has the name, the ids or the address of {1}")]
     Clash(String, String),
     /// The entry brings back a removed machine, while the same edit deletes a machine that was
@@ -31,11 +32,11 @@ pub enum VoidLine {
     /// machines.
     #[error("{0} has left, and would push out the newer {1}")]
     Older(String, String),
-    /// The line changes the node ids of a machine, which are permanent.
+    /// This entry of the configuration file changes the node ids of a machine, which are permanent.
     #[error("{0} has other ids than in the table")]
     OtherIds(String),
-    /// The line has the number of a machine that was added through the API and later removed. Such
-    /// numbers are never reused.
+    /// This entry of the configuration file reuses the number of a machine that was added through
+    /// the API and later removed. Such numbers are never reused.
     #[error("{0} was added by a call and has left, so it cannot return")]
     Called(String),
 }
@@ -56,8 +57,8 @@ pub(super) fn add_file_changes(
 ) {
     let is_new = |line: &Machine| line.number > table.last_number;
     let has_new = file.lines.iter().any(is_new);
-    // The previous file added a machine that this file no longer lists, so a replacement was
-    // withdrawn. Withdraw the pending deletion of the old machine too.
+    // The previous version of the file added a machine, and this version drops it again. So the
+    // operator has cancelled a replacement. Cancel the pending deletion of the old machine too.
     if !has_new && before.iter().any(is_new) {
         edit.retain(|_, line| line.is_some());
     }
@@ -99,8 +100,9 @@ pub(super) fn machines_moved_by_list(
 ) -> Option<Vec<Machine>> {
     let named = |name: &str| machines.iter().rfind(|machine| machine.etcd_name() == name);
     let is_listed = |machine: &Machine| list.iter().any(|(name, _)| name == machine.etcd_name());
-    // Detect names that have shifted between members. The list then gives a known machine's address
-    // to an unknown name, although that machine's own name is listed too.
+    // Detect a member list in which names have moved from one member to another. In such a list, a
+    // known machine's address appears under a new name, while the machine's old name is still
+    // listed too.
     let renames = |(name, address): &NamedAddress| {
         named(name).is_none()
             && machines.iter().any(|machine| machine.address.is(address) && is_listed(machine))
@@ -149,9 +151,9 @@ fn why_line_is_invalid(line: &Machine, edit: &FileEdit, table: &Table) -> Option
     let name = line.name.clone();
     let was_removed = table.has_removed(line.number);
     let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {
-        // The edit deletes this machine, so a new entry may take its place. The exception is the
-        // entry of a machine that was removed earlier: it comes from an outdated file, which still
-        // lists the predecessor of this machine.
+        // The edit deletes this machine, so a new entry may normally take its place. But an entry
+        // for a machine that was removed earlier is still a conflict. It comes from an outdated
+        // file, and would bring back the old machine in place of its replacement.
         Some(None) => was_removed && machine.clashes_with(line) && !planted(Bug::OldLineEvicts),
         Some(Some(moved)) => moved.clashes_with(line),
         None => machine.clashes_with(line),

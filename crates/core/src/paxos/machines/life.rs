@@ -19,10 +19,11 @@ pub struct Life {
     /// Whether the machine was a member of some epoch of this cluster. If the epoch has no table of
     /// machines, only this flag distinguishes a removed machine from one that is still joining.
     was_member: bool,
-    /// The epoch of the last authenticated peer that has this machine's address in its table of
-    /// machines. If that epoch belongs to another cluster, this machine may have formed a second
-    /// cluster by accident.
+    /// Set when an authenticated peer lists this machine's address among its cluster's machines:
+    /// the id of that peer's epoch. If the epoch belongs to another cluster, this machine may have
+    /// formed a second cluster by accident.
     peer_epoch_listing_this_machine: Option<EpochId>,
+    /// Why the machine currently refuses callers, or `None` if it serves them.
     refusal: Option<ServiceRefusal>,
 }
 
@@ -110,7 +111,8 @@ impl Life {
         }
     }
 
-    /// Sets or clears the refusal for a removed machine, according to the known epoch.
+    /// Makes the machine refuse callers if the known epoch has removed it, and serve them again if
+    /// the epoch includes it.
     fn update_removal_refusal(&mut self, own: &Machine) {
         let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());

@@ -28,6 +28,7 @@ use crate::types::{Epoch, NodeId};
 /// [`LocalMemberTable::stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalMemberTable {
+    /// The newest known epoch of the cluster.
     epoch: Epoch,
     /// The table of machines in `epoch`.
     table: SealedTable,
@@ -44,8 +45,9 @@ pub struct Notes {
     /// The local machine. It is stored separately, because it still needs its ports after its
     /// removal from the table.
     own: Machine,
-    /// The machines in the last configuration file that was accepted. Only a difference from these
-    /// counts as an edit, so an unchanged file may lag behind the table of machines forever.
+    /// The machines in the last accepted version of the configuration file. The next version is
+    /// compared with these, and not with the cluster's table of machines. So an outdated file
+    /// causes no change as long as it is not edited.
     file: Vec<Machine>,
     /// The changes in the configuration file or the flags that the cluster's table of machines does
     /// not have yet.
@@ -137,9 +139,9 @@ impl LocalMemberTable {
         let before = std::mem::replace(&mut self.table, table);
         self.drop_superseded_lines(&before);
         self.update_former_addresses(&dialled);
-        // The table keeps the old address of a machine that is changing its address. Copy it only
-        // if this machine has missed the change that stored it there. Otherwise the local state is
-        // more recent.
+        // While a machine changes its address, the cluster's table stores the old address too. Copy
+        // that old address only if the local machine has missed the start of the change. Otherwise
+        // the local record is more recent.
         self.copy_former_addresses(|new| {
             before.numbered(new.machine.number).is_none_or(|old| {
                 old.former != new.former && Some(&old.machine.address) != new.former.as_ref()
@@ -268,9 +270,9 @@ impl LocalMemberTable {
         format_gossip_report(self.epoch.number(), self.edit())
     }
 
-    /// Returns the other machines that have not announced this epoch or a later one by gossip. The
-    /// caller must send them the epoch, because they may know no running machine that they could
-    /// ask for it.
+    /// Returns the other machines whose gossip shows neither this epoch nor a later one. The caller
+    /// must send them the epoch. They cannot always fetch it themselves, because all machines that
+    /// they know may be gone.
     #[must_use]
     pub fn sleepers(&self, reports: &Reports<'_>) -> Vec<Machine> {
         let epoch_of = |machine: &Machine| {
@@ -307,8 +309,9 @@ impl LocalMemberTable {
             .then(|| MemberCall::Edit(self.epoch.number(), self.edit().clone()))
     }
 
-    /// Returns the request that completes a machine's change of address. It is due if this machine
-    /// already connects to the new address, but the cluster's table still has the old one too.
+    /// Returns the request that drops a moved machine's old address from the cluster's table. There
+    /// is such a request once the local machine connects to the new address, while the table still
+    /// stores both.
     #[must_use]
     pub fn arrival(&self) -> Option<MemberCall> {
         let mut moving = self.table.entries.iter().filter(|entry| entry.former.is_some());

@@ -71,7 +71,8 @@ pub enum MemberCall {
     Arrive(MemberId, PeerAddress),
     /// Takes a machine out of the cluster.
     Remove(MemberId),
-    /// Applies an edit of the configuration file, if the current epoch still has this number.
+    /// Applies an edit of the configuration file. The number is that of the epoch for which the
+    /// edit was made, and the edit is ignored in any other epoch.
     Edit(u64, FileEdit),
 }
 
@@ -193,8 +194,8 @@ fn format_gossip_report(epoch: u64, lines: &FileEdit) -> String {
     format!("{epoch} {:016x}", xxh3_64(&json))
 }
 
-/// Returns the voting `machines` whose gossip report differs from `wanted`. Returns an empty list
-/// if they are a minority, because a majority has then confirmed `wanted`.
+/// Returns the voting `machines` that have not published the report `wanted` by gossip. Returns an
+/// empty list if a majority has published it.
 fn machines_blocking_majority<'m>(
     epoch: &Epoch,
     machines: impl Iterator<Item = &'m Machine>,

@@ -21,7 +21,8 @@ pub enum Directory {
     Wiped,
     /// The directory has a restored snapshot, from which several machines form a cluster.
     Restored,
-    /// The directory has a restored snapshot for a cluster of this machine alone.
+    /// The directory has a snapshot that was restored from a backup, to start a single-machine
+    /// cluster.
     LoneRestore,
     /// The directory has the data of a member.
     Member,
@@ -59,8 +60,7 @@ pub enum Intent {
 pub enum List {
     /// The operator lists no other machine.
     Alone,
-    /// The operator lists other machines, and none of them is a new addition that the data
-    /// directory does not know.
+    /// The operator lists other machines, and the data directory shows none of them to be new.
     Others,
     /// The operator lists additional machines, of which the data directory has no record.
     Strangers,
@@ -162,10 +162,12 @@ impl Start {
         }
     }
 
-    /// Decides how a machine without data starts. If the directory shows that the machine was
-    /// joining, it joins even with `Intent::New`. The same applies to a wiped machine that is
-    /// listed alone, because it could form a second cluster. With other machines listed it cannot,
-    /// because several machines form a cluster only if all of them are empty.
+    /// Decides how a machine without data starts.
+    ///
+    /// In two cases the machine joins an existing cluster even with `Intent::New`. One is a
+    /// directory that shows an unfinished join. The other is a wiped machine whose configuration
+    /// lists no other machine, because it could form a second cluster alone. If other machines are
+    /// listed, there is no such risk: they form a cluster only if all of them are empty.
     fn decide_without_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let must_join = directory == Directory::Joining && !planted(Bug::ForgetJoining)
             || directory == Directory::Wiped && order.list == List::Alone;

@@ -94,8 +94,8 @@ pub struct Peers {
     pub learners: BTreeSet<LearnerId>,
     /// All nodes that run a gateway: client nodes and proposers.
     pub gateways: BTreeSet<NodeId>,
-    /// The nodes that messages reach without crossing a network. The leader prefers them for its
-    /// quorum and for counting the votes.
+    /// The nodes that this proposer reaches without crossing a network. A leader prefers them when
+    /// it picks the acceptors to ask first, and the learner that counts the votes.
     pub near: BTreeSet<NodeId>,
 }
 

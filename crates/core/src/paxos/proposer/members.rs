@@ -106,8 +106,9 @@ impl ChangeHistory {
         self.abandoned_change = None;
     }
 
-    /// Picks one of the machines that are `due` to become voting members. Each call picks the next
-    /// one in turn, so that a machine that never catches up does not block the others.
+    /// Picks the next machine to make a voting member, from the candidates in `due`. Successive
+    /// calls rotate through the candidates, so that a machine that never catches up does not block
+    /// the others.
     pub(crate) fn next_to_promote<'d, T>(&mut self, due: &'d [T]) -> Option<&'d T> {
         let next = due.get(self.promotion_attempts.checked_rem(due.len())?);
         self.promotion_attempts += 1;

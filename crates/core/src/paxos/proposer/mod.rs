@@ -113,6 +113,7 @@ pub enum Effect {
 pub struct Proposer {
     /// The state that all phases use, and that survives a change of the phase.
     shared: Shared,
+    /// The current phase (such as following, preparing or leading), with that phase's own state.
     phase: Phase,
 }
 

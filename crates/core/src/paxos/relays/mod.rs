@@ -54,6 +54,7 @@ pub type Hops = Vec<(NodeId, Envelope)>;
 #[derive(Debug)]
 pub struct RelayRouter {
     me: NodeId,
+    /// This node's role, such as acceptor or proposer.
     role: Role,
     /// The election timeout.
     timeout: Duration,
@@ -65,6 +66,7 @@ pub struct RelayRouter {
     last_heartbeat: Option<(Ballot, Instant)>,
     /// When this node last sent a heartbeat as the leader.
     heartbeat_sent_at: Option<Instant>,
+    /// Whether this node reaches the leader directly or through a relay, or is looking for a relay.
     leader_path: LeaderPath,
     /// When to look for a relay, or to check the relay in use.
     next_path_check_at: Instant,
@@ -93,6 +95,7 @@ enum LeaderPath {
 /// A path to the leader through a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct RelayedPath {
+    /// The node that forwards the messages.
     relay: NodeId,
     leader: NodeId,
 }
@@ -196,9 +199,9 @@ impl RelayRouter {
                 self.on_offer(now, RelayedPath { relay: from, leader }, out);
             }
             ToRelay::Route { node, leader } if leader == self.me => {
-                // Accept a node's request to be reached through a relay only while leading. When a
-                // leader steps down, some nodes notice the silence a moment before their relays do,
-                // and still send such a request.
+                // Register the route through the relay only if this node is still the leader. Such
+                // requests also arrive just after it has stepped down, because a node can miss the
+                // heartbeats a moment before its relay does.
                 if self.heartbeat_sent_at.is_some_and(|at| now.since(at) < self.timeout) {
                     self.routes.insert(
                         node,

@@ -104,9 +104,9 @@ impl StateMachine {
         changes: &mut Vec<Changes>,
     ) -> Result<TxnResult, Refusal> {
         let index_matches = extras.last_index.is_none_or(|last| last == self.index());
-        // Lease renewals are answered by a reduced copy of the state machine, which does not know
-        // the last index. That copy always runs the whole transaction, so that it sees the leases
-        // of both branches.
+        // A reduced copy of the state machine answers lease renewals, and does not know the list's
+        // last index. So that copy skips the index check and passes the whole transaction to its
+        // store, which then sees the leases of both branches.
         let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
             self.apply_to_store(txn, changes)?.of_branch(true)
         } else {

@@ -20,8 +20,9 @@ use crate::types::{
 const REVISIONS_PER_MS: u64 = 50;
 
 /// How many revisions a restored cluster skips for each elapsed millisecond, if its revision is
-/// already at [`Jump::SHORT_END`] or above. The third release of paxosd always uses this rate. A
-/// new restore must reach a higher revision than that release did from the same backup.
+/// already at [`Jump::SHORT_END`] or above. The third release of paxosd used this rate for every
+/// restore. If it has restored the same backup before, a new restore must still reach a higher
+/// revision.
 const REVISIONS_PER_MS_ABOVE_SHORT_END: u64 = 1_000;
 
 /// The start of the year 2020, in milliseconds since 1970. The first restore skips revisions for
@@ -59,15 +60,16 @@ impl Jump {
     /// round numbers with more than 14 digits when they write JSON.
     pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
 
-    /// Creates a jump that starts at the revision `from`. Earlier restores have already skipped
-    /// revisions for the time until `covered_until_ms`.
+    /// Creates the parameters for skipping revisions after a restore, starting at the revision
+    /// `from`. The number skipped depends on the time since `covered_until_ms`, which earlier
+    /// restores have accounted for.
     pub(super) fn after(from: Revision, covered_until_ms: u64) -> Self {
         Self { from, covered_until_ms: covered_until_ms.max(PLAUSIBLE_CLOCK_MS_MIN) }
     }
 
-    /// Encodes this revision jump in the fields of `ballot`. A restored epoch records the result as
-    /// the ballot of its last restored slot. No leader proposed that slot, so the ballot has no
-    /// other use, and older binaries pass it on unchanged.
+    /// Stores these parameters for skipping revisions in the fields of `ballot`. A restored epoch
+    /// records the result as the ballot of its last restored slot. That field is free for this use
+    /// because no leader proposed the slot, and older binaries pass it on unchanged.
     #[must_use]
     pub const fn in_ballot(self, ballot: Ballot) -> Ballot {
         Ballot { round: self.covered_until_ms, incarnation: Incarnation(self.from.get()), ..ballot }
@@ -92,7 +94,8 @@ impl Jump {
         jump.map_or(Slot::ZERO, |(slot, _)| slot)
     }
 
-    /// The revision after the jump, if the leader's clock shows `clock_ms`.
+    /// Returns the revision to which a restored cluster skips ahead, if the leader's clock shows
+    /// `clock_ms`.
     #[must_use]
     pub fn revision_at(self, clock_ms: u64) -> Revision {
         let passed_ms = match self.covered_until_ms_after(clock_ms) - self.covered_until_ms {
@@ -147,8 +150,8 @@ impl Jump {
         (id.session == SessionId::by_hand(JUMP_SESSION_SEED)).then_some(id.sequence.0)
     }
 
-    /// Returns the new value of `covered_until_ms` after this jump is made at `clock_ms`. An
-    /// implausible clock leaves the value unchanged.
+    /// Returns the time up to which restores have skipped revisions, once this one has done so at
+    /// `clock_ms`. If the clock is implausible, that is still `covered_until_ms`.
     fn covered_until_ms_after(self, clock_ms: u64) -> u64 {
         if clock_ms < PLAUSIBLE_CLOCK_MS_MAX {
             clock_ms.max(self.covered_until_ms)

@@ -16,6 +16,7 @@ pub(super) struct List {
     pub(super) index: Index,
     /// A running hash over every value, with its index and its command id.
     pub(super) hash: u128,
+    /// The ranges of indices that were skipped after a restore, and have no value.
     pub(super) gaps: Gaps,
 }
 
@@ -48,6 +49,7 @@ impl List {
 /// [`ListCheck::leads_to`].
 #[derive(Debug, Clone)]
 pub struct ListCheck {
+    /// The ranges of indices that are expected to have no value.
     gaps: Gaps,
     /// The index of the first value, and the index after the last one so far. `None` until known.
     range: Option<(Index, Index)>,
@@ -60,8 +62,8 @@ pub struct ListCheck {
 }
 
 impl ListCheck {
-    /// Creates a check for values that may begin at any index, and must end with the last value of
-    /// the state machine `log`.
+    /// Creates a check for values that may begin at any index, and must end with the last value
+    /// that the given state machine has applied.
     #[must_use]
     pub fn before(log: &StateMachine) -> Self {
         Self {
@@ -116,8 +118,8 @@ impl ListCheck {
         self.is_in_order && self.range.is_none_or(ends)
     }
 
-    /// Returns whether the checked values are the last values that the state machine `log` has
-    /// applied. If they are all of its values, their hash must match too.
+    /// Returns whether the checked values end with the last value that the given state machine has
+    /// applied. If the check has covered the whole list of values, the hashes must match too.
     #[must_use]
     pub fn leads_to(&self, log: &StateMachine) -> bool {
         let is_complete = self.found().is_some_and(|(_, count)| count == log.count());

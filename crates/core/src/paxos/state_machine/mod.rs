@@ -84,8 +84,9 @@ pub struct Delivered {
     pub first_index: Index,
     /// The highest index in the list of values after this slot.
     pub last_index: Index,
-    /// The positions in the batch of the commands that added no value. A position with its highest
-    /// bit set stands for a transaction that added the values of its `else` branch.
+    /// The positions in the batch of the commands that appended no value. The highest bit changes
+    /// the meaning: it marks a transaction that appended the values of its `else` branch instead of
+    /// its `then` branch.
     pub skipped: Vec<u32>,
     /// The chosen batch.
     pub batch: Batch,
@@ -157,7 +158,10 @@ pub struct StateMachine {
     limits: LogLimits,
     /// The last delivered slot.
     slot: Slot,
+    /// The gateways' sessions, which remember the outcomes of commands so that a retry is not
+    /// applied twice.
     sessions: Sessions,
+    /// The idempotency keys of recent writes to the list of values.
     idempotency: IdempotencyKeys,
     /// The remembered outcomes of transactions with an idempotency key.
     receipts: Receipts,
@@ -165,6 +169,7 @@ pub struct StateMachine {
     list: List,
     /// How many values were appended by transactions, and not by plain writes.
     txn_values: u64,
+    /// The key-value store.
     store: Store,
     /// A hash over all changes of the key-value store; 0 if there was none.
     keys_hash: u128,
@@ -173,6 +178,7 @@ pub struct StateMachine {
     /// The time at which a restore last skipped revisions (see [`Jump`]), in milliseconds
     /// since 1970. 0 if none did.
     pub(crate) jumped_ms: u64,
+    /// The cluster's active format version, which decides which features commands may use.
     format: FormatVersion,
     /// The log's record of which configuration file was last applied.
     file: Option<FileRecord>,
@@ -247,9 +253,9 @@ impl StateMachine {
         self.requests > 0
     }
 
-    /// Returns a reduced copy that answers lease renewals; see [`Store::for_renewals`]. The copy's
-    /// sessions admit the same commands as the original's, because admission never depends on a
-    /// result from the store.
+    /// Returns a reduced copy of the state machine that answers lease renewals; see
+    /// [`Store::for_renewals`]. The copy detects the same duplicate commands as the original,
+    /// because sessions never depend on a result from the store.
     pub(super) fn for_renewals(&self) -> Self {
         Self {
             sessions: self.sessions.clone(),
@@ -363,9 +369,10 @@ impl StateMachine {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
-                // A new leader normally begins its term with a special command. But if a lagging
-                // learner has reported an outdated format version, the leader proposes a plain
-                // `RaiseFormat` instead. So a redundant `RaiseFormat` must begin a term too.
+                // A new leader normally begins its term (etcd's `raft_term`) with a special
+                // command. But if a lagging learner has reported an outdated format version, the
+                // leader proposes a plain `RaiseFormat` instead. So raising the format to a version
+                // that is already active must begin a term too.
                 let is_redundant = self.format.min(version) >= FormatVersion::TERMS;
                 self.raise_format(version);
                 if Term::is_begun_by(&command) || is_redundant && command.id.session.is_by_hand() {
@@ -528,13 +535,13 @@ impl StateMachine {
         let begins = |format| before < format && version >= format;
         self.format = before.max(version);
         if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
-            // Skipped indices show that the cluster was restored from a backup, which had no
-            // key-value store. The original cluster may have had keys, so callers may know
-            // revisions that must not be reused.
+            // Gaps in the list's indices show that the cluster was restored from a backup. That
+            // backup had no key-value store, but the original cluster may have added one later. So
+            // skip the revisions that callers may have seen there.
             self.apply_to_store(&self.skip_revisions(), &mut Vec::new()).ok();
         }
-        // Give the store its own cluster id only if the store is created by this same format
-        // change. Otherwise callers may already have seen the old id.
+        // From `OWN_IDS` on, a new key-value store gets its own cluster id. An existing store keeps
+        // its old id, because callers may already have seen it.
         let is_store_new = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
         if is_store_new && begins(FormatVersion::OWN_IDS) {
             self.store.begin_with_own_id();
@@ -556,7 +563,8 @@ impl StateMachine {
         self.non_txn_value_count().plus(self.requests)
     }
 
-    /// Returns how many values had been appended in total just after the write `used`.
+    /// Returns how many values had been appended in total just after `used`, the first write with
+    /// an idempotency key.
     fn value_count_at_key_use(&self, used: &IdempotencyKeyUse) -> Index {
         Index::new(self.list.gaps.values_through(used.last))
     }
@@ -642,7 +650,8 @@ impl StateMachine {
         Request::Skip(self.store.revision().max(seen).plus(REVISIONS_SKIPPED))
     }
 
-    /// Returns the jump by which a cluster skips revisions if it is restored from this state.
+    /// Returns the parameters for skipping revisions, which a cluster that is restored from this
+    /// state uses so that no revision is reused.
     #[must_use]
     pub fn jump(&self) -> Jump {
         Jump::after(self.store.revision(), self.jumped_ms)

@@ -101,7 +101,8 @@ impl Outcome {
         }
     }
 
-    /// Whether the command was a cancellation, and this is the outcome of its target.
+    /// Whether this is the result of a cancellation, which reports what became of the command to be
+    /// cancelled.
     #[must_use]
     pub const fn is_of_target(self) -> bool {
         matches!(

@@ -33,6 +33,7 @@ pub(super) struct Receipts {
 /// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct StoredReceipt {
+    /// The idempotency key that the caller gave the transaction.
     key: IdempotencyKey,
     /// The digest of the transaction, which distinguishes a retry from a reuse of the key.
     digest: u64,
@@ -102,8 +103,9 @@ impl Receipts {
             self.applied_at_by_key.remove(&oldest.key);
             self.stored.pop_front();
         }
-        // Nothing is remembered any more. Reset the clock, because a snapshot does not store it in
-        // that case.
+        // No transaction outcome is remembered any more. Reset the logical clock, because a
+        // snapshot without outcomes omits it, and a learner that loads that snapshot must have the
+        // same state.
         self.logical_time = 0;
     }
 
@@ -164,6 +166,7 @@ impl Receipts {
         Some(table)
     }
 
+    /// Returns the stored outcome of the transaction that was applied at `logical_time`.
     fn receipt_at_time(&self, logical_time: u64) -> StoredReceipt {
         let position = self.stored.binary_search_by_key(&logical_time, |it| it.logical_time).ok();
         *position.and_then(|position| self.stored.get(position)).expect("each key has its receipt")

@@ -30,8 +30,8 @@ pub(in crate::paxos) struct Session {
     /// The slot that opened the session.
     pub(in crate::paxos) opened: Slot,
     pub(in crate::paxos) last_use: LastUse,
-    /// Whether a command of this session was delivered, besides the opening one. That proves that
-    /// the gateway was still running after the session opened.
+    /// Whether any command of this session was delivered after the one that opened it. If so, the
+    /// gateway was still running after the session opened.
     pub(in crate::paxos) is_used: bool,
     /// The gateway has the outcomes of all commands below this number, so they are forgotten here.
     pub(in crate::paxos) lowest_open: Sequence,
@@ -48,6 +48,7 @@ pub(in crate::paxos) struct Session {
 /// a session is evicted. It only rises, and is the same on all learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sessions {
+    /// The open sessions, by id.
     open: BTreeMap<SessionId, Session>,
     /// The sessions in the order of their last use. The first one is evicted first.
     by_last_use: BTreeSet<(LastUse, SessionId)>,
@@ -196,9 +197,9 @@ impl Sessions {
     pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
         let (&id, newest) = self.sessions_of_same_gateway_run(command).next()?;
-        // A command that opens a session may be chosen long after its gateway stopped. So an open
-        // session does not prove that the gateway has restarted. Only a later session that was also
-        // used proves it.
+        // Look for evidence that the gateway has restarted: a later session of the same node that
+        // has been used. Merely being open is not enough, because the command that opens a session
+        // may be chosen long after its gateway has stopped.
         let is_orphaned = self.open.iter().any(|(other_id, session)| {
             let is_later = session.is_used && session.opened > newest.opened;
             session.origin == newest.origin

@@ -11,9 +11,9 @@ use crate::types::{
     SessionId, Slot,
 };
 
-/// The seed ("term" in ASCII) of the session id that marks the command which starts a term. Other
-/// `RaiseFormat` commands use a format version as their seed, so this value differs from all format
-/// versions.
+/// The seed ("term" in ASCII) of the session id for the command that begins a leader's term. That
+/// command is a `RaiseFormat`, and only its session id distinguishes it from the others. Those use
+/// their format version as the seed, so this value differs from all format versions.
 const TERM_SESSION_SEED: u128 = 0x7465_726d << 96;
 
 /// A restore raises the term by at least this much, even if the leader's clock is wrong.
@@ -96,8 +96,9 @@ impl StateMachine {
 
     /// Begins the next term, for a command from [`Term::batch`].
     pub(super) fn begin_term(&mut self, slot: Slot, command: &Command) {
-        // A term that began before the restore comes from the backup. The original cluster may have
-        // had later terms, so skip ahead.
+        // After a restore, the current term may still be the one from the backup. The original
+        // cluster may have reached higher terms, so skip ahead. The command's `lowest_open` field
+        // carries the first slot after the restore.
         let is_of_backup = self.term.slot.get() < command.lowest_open.0;
         let number = if is_of_backup && !planted(Bug::RepeatTerms) {
             self.term.number.saturating_add(TERM_INCREASE_ON_RESTORE_MIN).max(command.id.sequence.0)

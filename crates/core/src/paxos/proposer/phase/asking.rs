@@ -29,6 +29,7 @@ pub(crate) struct Asking {
     nonce: u64,
     /// The acceptors that have reported no leader.
     acceptors_without_leader: Tally,
+    /// When this pre-vote times out.
     give_up_at: Instant,
     /// When to begin a new round early, because a responder may not have noticed yet that the
     /// leader is gone.
@@ -103,9 +104,10 @@ impl Asking {
             return None;
         }
         if has_leader {
-            // This acceptor still reports a leader. But the links of a killed process break one
-            // after the other, so it may notice the loss in a moment. Ask again whenever the time
-            // since this proposer lost its link has doubled.
+            // This acceptor still reports a live leader. But if the leader's process was killed,
+            // its connections close one by one, and the acceptor may notice in a moment. So repeat
+            // the pre-vote with exponential backoff, counted from when this proposer lost its own
+            // link to the leader.
             if let Some(leader_link_lost_at) =
                 shared.leadership.leader_link_lost_at().filter(|_| !planted(Bug::AskOnce))
             {

@@ -71,11 +71,13 @@ impl Following {
         self.start_pre_vote_at = self.start_pre_vote_at + delay;
     }
 
-    /// Shortens the wait to the longest that the new `settings` could have produced.
+    /// Applies new `settings`: caps the remaining wait for the next pre-vote at the longest wait
+    /// that they allow.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
         self.start_pre_vote_at = self.start_pre_vote_at.min(now + settings.timeout * 3 / 2);
     }
 
+    /// Returns the transition to a pre-vote, once the wait for a heartbeat is over.
     pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant) -> Option<Transition> {
         if now < self.start_pre_vote_at {
             return None;

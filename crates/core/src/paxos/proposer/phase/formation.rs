@@ -39,12 +39,12 @@ const FORM_REQUESTS_PER_ROUND_MAX: u32 = 4;
 /// ignores the messages that belong to an epoch.
 #[derive(Debug)]
 pub(crate) struct Formation {
-    /// Collects the acceptors' replies, until they prove an existing epoch.
+    /// Collects the acceptors' replies, until they show which epoch an existing cluster is in.
     discovery: EpochDiscovery,
     /// The learners that have reported that they know no epoch.
     learners_without_epoch: BTreeSet<LearnerId>,
-    /// The learners that were restored from a backup, each with an epoch that has no members and
-    /// describes that backup.
+    /// The learners that were restored from a backup. Each has reported a placeholder epoch without
+    /// members, which describes that backup.
     restored_learners: BTreeMap<LearnerId, Epoch>,
     /// The learners that were told to join an existing cluster.
     joining_learners: BTreeSet<LearnerId>,
@@ -52,6 +52,7 @@ pub(crate) struct Formation {
     reply_counts: BTreeMap<AcceptorId, u32>,
     /// When to query the acceptors and learners again.
     next_round_at: Instant,
+    /// How many times the acceptors and learners have been queried for their epoch.
     query_rounds_begun: u64,
     /// The last reported event, so that the same event is not reported again.
     last_reported_event: Option<Event>,

@@ -195,8 +195,9 @@ impl Phase {
                 if let Some(promised) = promised {
                     shared.leadership.observe_ballot(promised);
                     if led && nonce == UNSOLICITED_REPLY_NONCE {
-                        // The acceptor has sent this `LeaderAlive` in reply to a heartbeat, in
-                        // place of a `HeartbeatAck`.
+                        // The acceptor has answered a heartbeat with `LeaderAlive` instead of
+                        // `HeartbeatAck`. Count it as a reply all the same, for the detection of
+                        // stalled processes.
                         shared.stalls.on_ack_without_ballot(now, acceptor.node(), settings);
                     }
                 }

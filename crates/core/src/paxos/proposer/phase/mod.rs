@@ -57,6 +57,7 @@ pub(super) enum Phase {
 }
 
 impl Phase {
+    /// Returns the phase of a proposer that has just started, and knows no epoch yet.
     pub(super) fn initial(now: Instant) -> Self {
         Self::Forming(Formation::new(now))
     }
@@ -78,6 +79,7 @@ impl Phase {
         }
     }
 
+    /// Returns when `tick` must be called next, or `None` once the proposer has shut down.
     pub(super) fn deadline(&self, shared: &Shared) -> Option<Instant> {
         match self {
             Self::Forming(formation) => Some(formation.deadline()),
@@ -89,6 +91,7 @@ impl Phase {
         }
     }
 
+    /// Handles the timers of the current phase that are due at `now`.
     pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
         let transition = match self {
             Self::Forming(formation) => return formation.tick(shared, now, out),
@@ -153,9 +156,10 @@ impl Phase {
         now: Instant,
         settings: ProposerSettings,
     ) {
-        // A shorter timeout must not depose a healthy leader, so replies that arrived within the
-        // old timeout count as if they had arrived now. Doing this for every change of the settings
-        // would let repeated changes keep a leader in office that no acceptor replies to.
+        // If the timeout is shortened, treat the replies that arrived within the old timeout as
+        // just received. Otherwise a healthy leader could time out at once. Other changes of the
+        // settings must not do this, or repeated changes would keep a leader without a quorum in
+        // office.
         let old_timeout = shared.config.settings.timeout;
         let is_shorter = settings.timeout < old_timeout;
         let adjust_time = |heard_at: &mut Instant| {

@@ -34,6 +34,7 @@ const PHASE1_WAIT_ELECTION_TIMEOUTS: u32 = 4;
 /// leader or a long silence makes the proposer follow instead. Commands are queued meanwhile.
 #[derive(Debug)]
 pub(crate) struct Preparing {
+    /// The ballot that the acceptors are asked to promise.
     ballot: Ballot,
     /// The first slot that the prepare request covers.
     from_slot: Slot,
@@ -43,6 +44,7 @@ pub(crate) struct Preparing {
     next_page_slots: BTreeMap<AcceptorId, Slot>,
     /// The acceptors that have sent their last page.
     promised_by: Tally,
+    /// The earlier votes that the acceptors have reported in their promises so far.
     promises: Promises,
     began_at: Instant,
     /// When to repeat the prepare request to the acceptors whose promises are incomplete.
@@ -53,7 +55,8 @@ pub(crate) struct Preparing {
     heartbeat_at: Instant,
     /// When to check again whether a quorum of the acceptors is still responsive.
     check_responders_at: Instant,
-    /// How often the timeout has been extended because only the disks seemed to be slow.
+    /// Limits how often the timeout of phase 1 is extended. It is extended while a quorum replies
+    /// to heartbeats, because the promises are then probably waiting for slow disks.
     timeout_extensions: Backoff<3>,
 }
 
@@ -284,6 +287,7 @@ impl Preparing {
         Some(self.next_page_slots.get(&acceptor).copied().unwrap_or(self.from_slot))
     }
 
+    /// Repeats the prepare request to each acceptor whose promise is not complete yet.
     fn request_missing_pages(&self, out: &mut Vec<Effect>) {
         for &acceptor in &self.acceptors {
             self.request_next_page(acceptor, out);

@@ -11,17 +11,20 @@ use crate::paxos::message::Accepted;
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Ballot, Batch, Epoch, Quorum, Slot, Tally};
 
-/// One page of a promise. The fields are those of `ToProposer::Promise`.
+/// One message of an acceptor's promise, which is split into pages if it reports many votes. The
+/// fields are those of `ToProposer::Promise`.
 #[derive(Debug)]
 pub(super) struct PromisePage {
+    /// The first slot that this page covers.
     pub(super) from_slot: Slot,
+    /// The proposals that the acceptor has accepted in the slots of this page.
     pub(super) accepted: Vec<Accepted>,
     /// The first slot of the next page, or `None` if this is the last page.
     pub(super) next_slot: Option<Slot>,
     /// The acceptor has discarded its votes through this slot, because those slots are chosen.
     pub(super) trimmed_slot: Slot,
-    /// The slots in which a ballot that an operator wrote by hand has overwritten a vote for a real
-    /// leader, each with the ballot of that leader.
+    /// The slots in which an operator's manual proposal has overwritten the acceptor's vote for a
+    /// real leader. Each slot comes with the ballot of that leader.
     pub(super) replaced_leader_ballots: Vec<(Slot, Ballot)>,
 }
 
@@ -92,8 +95,8 @@ impl Promises {
         self.highest_accepted.entry(proposal.slot).or_insert((proposal, Tally::default()));
     }
 
-    /// Returns the first slot whose votes no reporting acceptor has discarded (trimmed). A leader
-    /// must propose nothing below it, because the votes that reveal the chosen values may be gone
+    /// Returns the first slot above all votes that the promising acceptors have discarded. A leader
+    /// must not propose in a lower slot, because it can no longer find out which value was chosen
     /// there.
     pub(super) fn first_untrimmed_slot(&self) -> Slot {
         self.trimmed_through.next()

@@ -60,9 +60,9 @@ impl Phase {
             Transition::Ask => *self = Self::Asking(Asking::start(shared, now, out)),
             Transition::Prepare => {
                 let mut preparing = Preparing::start(shared, now, out);
-                // After the link to the leader breaks, the proposers start pre-votes one after the
-                // other. Send heartbeats at once, so that the next pre-vote fails. On slow disks,
-                // it would otherwise succeed before the promises are written, and interrupt this
+                // The link to the leader has broken, so the other proposers will start their own
+                // pre-votes shortly. Send heartbeats at once, so that those pre-votes find a
+                // leader. Otherwise, on slow disks, one of them would succeed and interrupt this
                 // phase 1.
                 if shared.leadership.on_pre_vote_won() && !planted(Bug::SucceedInSilence) {
                     preparing.extend_timeout_and_send_heartbeats(shared, now, out);

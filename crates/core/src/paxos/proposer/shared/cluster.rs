@@ -18,6 +18,7 @@ use crate::types::{
 /// The other nodes, the links to them, and the current epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
+    /// The other nodes and their roles, according to the configuration and gossip.
     peers: Peers,
     /// The nodes to which a link is up.
     connected: BTreeSet<NodeId>,

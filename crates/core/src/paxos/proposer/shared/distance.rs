@@ -22,11 +22,14 @@ use crate::types::{AcceptorId, Instant};
 /// slow.
 const PROBE_PERIOD: Duration = Duration::from_secs(5);
 
-// The defaults of the settings `spare_delay`, `batch_bytes_min` and `window_slots`. Each adapts to
-// the measured round trips only while it has its default value. Any other value is the operator's
-// choice.
+// Each of the following three settings adapts to the measured round trips only while it has its
+// default value. Any other value is the operator's choice.
+/// The default of `spare_delay`: how long accept requests are held back from the acceptors that a
+/// quorum does not need.
 const DEFAULT_SPARE_DELAY: Duration = Duration::from_millis(5);
+/// The default of `batch_bytes_min`: how many bytes must be queued to open a second slot.
 const DEFAULT_BATCH_BYTES_MIN: usize = 16 << 10;
+/// The default of `window_slots`: how many slots may be in flight.
 const DEFAULT_WINDOW_SLOTS: usize = 8;
 
 /// A leader that is far from its quorum may have one slot in flight for each millisecond of the
@@ -46,7 +49,9 @@ const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 /// acceptor as near.
 #[derive(Debug, Default)]
 pub(crate) struct AcceptorDistances {
+    /// Whether round trips are measured. If not, every acceptor counts as near.
     is_measuring: bool,
+    /// The round-trip measurements for each acceptor.
     probes: BTreeMap<AcceptorId, RoundTripProbe>,
     /// When to check next whether a round-trip probe is due for any acceptor.
     next_probe_check_at: Instant,
@@ -70,11 +75,12 @@ struct RoundTripProbe {
     unreported_round_trip: Option<Duration>,
     /// The nonce of the probe that awaits its reply, and when that probe was sent.
     nonce_and_sent_at: Option<(u64, Instant)>,
+    /// When to measure the round trip again.
     next_probe_at: Instant,
-    /// How many extra probes in a row have followed an unexpectedly slow probe.
+    /// How many extra measurements in a row were made to confirm an unexpectedly slow round trip.
     extra_probes_in_a_row: u32,
-    /// A slow round trip normally triggers an extra probe at once. After a false alarm, no extra
-    /// probe is sent before this time.
+    /// An unexpectedly slow round trip is normally measured again at once. If that showed a false
+    /// alarm, no such extra measurement is made before this time.
     no_extra_probe_before: Instant,
 }
 
@@ -223,9 +229,9 @@ impl AcceptorDistances {
         let elapsed = now.since(sent_at);
         probe.next_probe_at = sent_at + PROBE_PERIOD;
         probe.unreported_round_trip = Some(elapsed);
-        // Under load, a probe waits for the CPUs, so ignore its time for an acceptor that is known
-        // to be near. If that acceptor seemed far, the leader would send more messages, and add to
-        // the load.
+        // Under load, a measured round trip includes time spent waiting for a CPU. So ignore the
+        // measurement for an acceptor that is known to be near. If that acceptor seemed far away,
+        // the leader would send more messages, and add to the load.
         if !is_busy
             || probe.round_trip.provisional_min().is_none_or(|least| least >= FAR_ROUND_TRIP_MIN)
         {
@@ -258,6 +264,7 @@ impl AcceptorDistances {
         self.quorum_round_trip = to_quorum.unwrap_or_default();
     }
 
+    /// Returns the round-trip samples of each connected acceptor.
     fn connected_round_trips(
         &self,
         cluster: &Cluster,

@@ -69,6 +69,7 @@ impl Leadership {
         self.leader_link_lost_at
     }
 
+    /// Returns whether this proposer was forced to step down as the leader within the last `span`.
     pub(crate) fn was_deposed_within(&self, now: Instant, span: Duration) -> bool {
         self.deposed_at.is_some_and(|at| now.since(at) < span)
     }
@@ -104,6 +105,7 @@ impl Leadership {
         self.followed_leader = None;
     }
 
+    /// Records that this proposer was forced to step down as the leader.
     pub(crate) const fn on_deposed(&mut self, now: Instant) {
         self.deposed_at = Some(now);
     }

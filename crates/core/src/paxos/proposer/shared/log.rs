@@ -29,10 +29,12 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
+    /// Returns the slot through which every slot is known to be chosen.
     pub(crate) const fn chosen_through(&self) -> Slot {
         self.chosen_through
     }
 
+    /// Returns the cluster's active format version, or `None` until a learner has reported it.
     pub(crate) const fn format(&self) -> Option<FormatVersion> {
         self.format
     }
@@ -44,14 +46,17 @@ impl LogState {
         (reported_at >= slot).then_some(quota)
     }
 
+    /// Returns the highest slot that a learner has reported as applied.
     pub(crate) const fn reported_delivered_through(&self) -> Slot {
         self.reported_delivered_through
     }
 
+    /// Returns the log's record of which configuration file was last applied.
     pub(crate) const fn file_record(&self) -> Option<FileRecord> {
         self.file_record
     }
 
+    /// Records that every slot through `slot` is chosen.
     pub(crate) fn on_chosen_through(&mut self, slot: Slot) {
         self.chosen_through = self.chosen_through.max(slot);
     }
@@ -90,7 +95,8 @@ impl LogState {
         self.first_unresolved_slot = Some(slot);
     }
 
-    /// Returns whether phase 1 must still cover a slot whose value a learner could not determine.
+    /// Returns whether a learner has failed to determine the value of a slot, which the next phase
+    /// 1 must therefore cover.
     pub(crate) const fn has_unresolved_slot(&self) -> bool {
         self.first_unresolved_slot.is_some()
     }

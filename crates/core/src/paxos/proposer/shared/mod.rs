@@ -58,13 +58,16 @@ const ACCEPTOR_MISSING_AFTER_TIMEOUTS: u32 = 3;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: ProposerConfig,
+    /// The nodes and the key-value quota that the local configuration file sets.
     pub(crate) file: ConfigFile,
     /// By how much the system clock has been adjusted since the proposer started. This is added to
     /// the timestamps of batches, but not to the time from which ballots are made.
     pub(crate) clock_adjustment_ms: i64,
     /// Whether this proposer has been told to shut down.
     pub(crate) is_shutting_down: bool,
+    /// The source of nonces and random waits.
     pub(crate) random: Random,
+    /// The other nodes, the links to them, and the current epoch.
     pub(crate) cluster: Cluster,
     // The model checker compares proposers by their `Debug` output, from which it cuts everything
     // between `high_water` and `voters`. Keep the names and the order of these two fields.
@@ -74,10 +77,14 @@ pub(crate) struct Shared {
     pub(crate) voters: Voters,
     /// The measured round trips to the acceptors.
     pub(crate) distance: AcceptorDistances,
+    /// The nodes that have reported a shortage of disk space.
     pub(crate) disk_space: DiskSpace,
+    /// The highest known ballot, and the leader that this proposer follows.
     pub(crate) leadership: Leadership,
     /// Recent pauses of busy processes, which lengthen the election timeout.
     pub(crate) stalls: Stalls,
+    /// How far the log is chosen and applied, and the replicated settings that learners have
+    /// reported.
     pub(crate) log: LogState,
     /// The learners that could not determine the value of a slot from the votes.
     pub(crate) stuck_learners: StuckLearners,
@@ -311,8 +318,8 @@ impl Shared {
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
         if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
-            // The acceptor is not a member of the current epoch, and is not still in an earlier
-            // epoch either. So there is nothing to correct.
+            // The acceptor is neither a member of the current epoch nor left behind in an earlier
+            // one, so it needs no update.
             return None;
         }
         let is_first_epoch = membership.id().number == 1;

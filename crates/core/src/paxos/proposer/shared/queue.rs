@@ -32,7 +32,7 @@ pub(crate) struct Queue {
     /// The commands that overtake writes: lease renewals, and the commands that learners submit,
     /// for example to advance the lease clock.
     urgent_lane: Lane,
-    /// All other commands.
+    /// The commands that are not urgent, which are mainly the callers' writes.
     write_lane: Lane,
     /// Whether urgent commands left no space for any write in the last batch. The next batch then
     /// skips the urgent lane.
@@ -48,13 +48,16 @@ pub(crate) struct Queue {
 /// Encoded commands in the order of their arrival, and their total size.
 #[derive(Debug, Default)]
 struct Lane {
+    /// The encoded commands with their ids, oldest first.
     waiting: VecDeque<(SubmissionId, Bytes)>,
+    /// The total size of the commands in `waiting`.
     bytes: usize,
 }
 
 /// A batch that is ready to be proposed, with the origin of its commands.
 pub(crate) struct PackedBatch {
     pub(crate) batch: Batch,
+    /// The id of each command in `batch`, with the message that contained it.
     pub(crate) submission_ids: Vec<SubmissionId>,
     /// The size of the batch's writes, which counts against the leader's limit on bytes in flight.
     /// Urgent commands do not count.
@@ -214,6 +217,7 @@ impl Queue {
         )
     }
 
+    /// Returns the total size of all queued commands.
     const fn bytes(&self) -> usize {
         self.urgent_lane.bytes + self.write_lane.bytes
     }

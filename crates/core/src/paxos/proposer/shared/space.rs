@@ -23,6 +23,7 @@ const SHORTAGE_REPORT_LIFETIME: Duration = Duration::from_secs(3);
 pub(crate) struct DiskSpace(BTreeMap<NodeId, (Space, Instant)>);
 
 impl DiskSpace {
+    /// Records a node's report of how much disk space it has left.
     pub(crate) fn on_report(&mut self, now: Instant, node: NodeId, space: Space) {
         self.0.insert(node, (space, now));
         self.0.retain(|_, (space, at)| {
@@ -61,6 +62,8 @@ impl DiskSpace {
                 && learners < epoch.learner_majority()
     }
 
+    /// Returns whether `node` has recently reported a shortage of disk space at least as severe as
+    /// `level`.
     fn has_shortage_of_level(&self, now: Instant, node: NodeId, level: Space) -> bool {
         let report = self.0.get(&node);
         report

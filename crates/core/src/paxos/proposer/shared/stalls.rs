@@ -40,6 +40,7 @@ pub(crate) struct Stalls {
     last_heartbeats: BTreeMap<NodeId, (Ballot, Instant)>,
     /// The lengthened election timeout that applies after a stall, until `grown_until`.
     grown_timeout: Duration,
+    /// When the election timeout returns to its configured value.
     grown_until: Instant,
     /// Whether this follower has postponed an election since the last heartbeat.
     has_postponed_election: bool,

@@ -20,9 +20,9 @@ use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, NodeId, ProposerId, SessionId};
 
-/// A gateway numbers its messages, and a proposer drops those whose number is not new. The gateway
-/// is notified of that if the number is at least this far below its highest one. A smaller gap
-/// closes by itself, because each retry has a higher number.
+/// A gateway numbers its messages, and a proposer drops a message unless its number is the highest
+/// so far. If the number is too low by at least this much, the proposer also notifies the gateway.
+/// A smaller gap closes by itself, because each retry has a higher number.
 const MESSAGE_NUMBER_GAP_TO_NOTIFY: u64 = 8;
 
 /// How the current phase treats new commands.
@@ -46,6 +46,7 @@ pub(crate) enum Admission<'a> {
 #[derive(Debug)]
 pub(crate) struct Submissions {
     me: ProposerId,
+    /// The commands that are ready to be proposed.
     queue: Queue,
     /// Requests to the key-value store that wait until the format version with that store is
     /// active.
@@ -119,9 +120,9 @@ impl Submissions {
             && !planted(Bug::TakeMessageTwice)
         {
             if newest - number >= MESSAGE_NUMBER_GAP_TO_NOTIFY && !session.is_by_hand() {
-                // The number is far too low, so the gateway may have been rolled back to an earlier
-                // state. Only the gateway can check that, so send it the highest number seen from
-                // it.
+                // The message number is far too low, so the gateway's machine may have been rolled
+                // back, for example to a VM snapshot. Only the gateway can check that, so send it
+                // the highest number seen from it.
                 let notice = ToGateway::Abandoned {
                     proposer: self.me,
                     number: newest,

@@ -15,6 +15,8 @@ use crate::types::{AcceptorId, Instant};
 pub(crate) struct Voters {
     /// When each acceptor last replied, to any request.
     replied_at: BTreeMap<AcceptorId, Instant>,
+    /// The acceptors that are known to be unable to vote, for example because they have lost their
+    /// data.
     non_voting: BTreeMap<AcceptorId, NonVoting>,
 }
 

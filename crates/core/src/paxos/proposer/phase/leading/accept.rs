@@ -92,8 +92,9 @@ impl Leading {
     ) {
         let ballot = self.ballot;
         let quorum = shared.cluster.quorum();
-        // If the quorum is far away, all learners count the votes themselves. Waiting for the
-        // leader to forward the result would take too long.
+        // If the round trip to the quorum is long, let every learner count the votes itself.
+        // Otherwise one learner counts them, and the others wait for the leader to send them the
+        // result.
         let counting =
             shared.cluster.vote_counting_learner().filter(|_| !shared.distance.is_quorum_far());
         let first_unchosen = self.pipeline.first_unchosen().min(slot);
@@ -154,8 +155,9 @@ impl Leading {
         if !delay.is_zero()
             && self.spares.track_primary_quorum_lateness(&votes, sent_at, now, delay)
         {
-            // An acceptor that normally gets delayed requests (a spare) has been faster for a
-            // while. So this slot's voters become the primary quorum, which gets requests at once.
+            // For a while, acceptors that get their requests with a delay have still voted before
+            // the preferred ones. So from now on, send requests first to the acceptors that have
+            // voted in this slot.
             self.spares.send_deferred_accepts(quorum, out);
             self.spares.choose_primary_quorum(quorum, |acceptor| votes.contains(acceptor));
         }
@@ -241,8 +243,8 @@ impl Leading {
         self.spares.choose_primary_quorum(quorum, can_vote);
     }
 
-    /// Returns when the delayed accept requests must be sent to the acceptors outside the primary
-    /// quorum, or `None` if there are no such requests.
+    /// Returns when to send the accept requests that are being held back from the acceptors that a
+    /// quorum does not need. Returns `None` if there are no such requests.
     pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
         let unchosen = spare_delay(shared);
         let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_SLOT_DELAY_FACTOR);
@@ -253,8 +255,8 @@ impl Leading {
     }
 }
 
-/// Returns how long the acceptors outside the primary quorum wait for the accept request of a slot
-/// that is not chosen yet. This is never more than one heartbeat interval.
+/// Returns how long the accept request for an unchosen slot is held back from the acceptors that a
+/// quorum does not need. This is never more than one heartbeat interval.
 fn spare_delay(shared: &Shared) -> Duration {
     let settings = &shared.config.settings;
     shared.distance.spare_delay(settings).min(settings.heartbeat)

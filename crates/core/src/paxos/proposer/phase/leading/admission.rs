@@ -48,8 +48,8 @@ impl Leading {
             return;
         }
         if self.reason_to_refuse_all(shared, now).is_some() || self.is_resigning_or_epoch_ending() {
-            // Drop the clock readings too. Leases must not age while their renewals cannot be
-            // proposed.
+            // Drop all of the learner's commands, including its clock readings. Those advance the
+            // lease clock, and leases must not expire while their renewals are being refused.
             return;
         }
         self.learner_commands.retain(|_, id| {
@@ -57,8 +57,9 @@ impl Leading {
                 || shared.submissions.queue().contains(*id)
         });
         for Submission { id, command } in commands {
-            // Each tick (a clock reading) names its predecessor. Of several ticks with the same
-            // predecessor, only the first has any effect.
+            // A tick is a command that advances the lease clock, and it names the tick before it.
+            // Several ticks may name the same predecessor, and only the first of them has any
+            // effect.
             let previous_tick = tick_after(&command);
             let is_redundant = self.learner_commands.contains_key(&previous_tick);
             if planted(Bug::TickAtOnce) {
@@ -112,9 +113,9 @@ impl Leading {
             }
             return Some(RejectReason::JournalFull { lagging: lagging.unwrap_or_default() });
         }
-        // An acceptor with a full journal still accepts commands that add no data, and reports when
-        // even those no longer fit. Before format version 8 it does not report that, so a full
-        // journal must stop all commands.
+        // From format version 8 on, an acceptor with a full journal still accepts commands that add
+        // no data, and reports when even those no longer fit. Earlier versions have no such report,
+        // so a full journal must stop all commands.
         let reports_overflow = shared.log.format() >= Some(FormatVersion::REPAIRS);
         let lagging = lagging.filter(|_| level == Space::Short || !reports_overflow)?;
         Some(RejectReason::JournalFull { lagging })

@@ -25,6 +25,7 @@ use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 #[derive(Debug, Clone)]
 #[doc(alias = "pending change")]
 pub struct Calling {
+    /// The administrator's request, such as adding or removing a machine.
     call: MemberCall,
     deadline: Instant,
     /// Whether a leader may already have proposed the requested change. If the request is retried
@@ -33,8 +34,8 @@ pub struct Calling {
     /// The [table of machines to start from](crate::paxos::machines::first_table), if the current
     /// epoch has none yet.
     pub first: Option<Table>,
-    /// A fingerprint of the nodes' shared secret key. It is set if, after this request, a party
-    /// outside the cluster knows that key.
+    /// Set if this request leaves the nodes' shared secret key known to a party outside the
+    /// cluster. The value is a fingerprint of that key.
     pub exposed_key: Option<u32>,
     /// How far the request has come, and under which ballot. With a new ballot, the request starts
     /// over.
@@ -89,7 +90,8 @@ impl Leading {
         calling: &mut Calling,
     ) -> Result<Option<Epoch>, CallRefusal> {
         if self.is_resigning_or_epoch_ending() {
-            // The call continues in the next epoch, or is refused once this leader has resigned.
+            // The epoch or this leadership is about to end. The request continues in the next
+            // epoch, or is refused once this leader has resigned.
             return Ok(None);
         }
         let progress = calling.progress.as_ref().filter(|(ballot, _)| *ballot == self.ballot);
@@ -151,7 +153,8 @@ impl Leading {
             return Err(CallRefusal::NoQuorum);
         }
         if next.table.of_node(shared.config.me.node()).is_none() {
-            // The call removes the leader's own machine, so another leader should carry it out.
+            // The request removes the leader's own machine, so hand over to another leader to carry
+            // it out.
             let mut remaining = next.table.entries.iter().map(|entry| entry.machine.proposer());
             if let Some(successor) =
                 remaining.find(|&other| cluster.can_take_over_leadership(other))
@@ -224,8 +227,9 @@ fn draft_for_call(
     if next == current {
         return Ok(None);
     }
-    // Storing the old address of a machine needs format version 10. If the table already stores
-    // one, the cluster has that version, whatever the learners report.
+    // A table that stores a machine's old address needs format version 10. Check the version only
+    // if the current table has no such address yet. Otherwise the cluster already has that version,
+    // even if the learners' reports lag behind.
     if current.table.entries.iter().all(|entry| entry.former.is_none()) {
         next.limit_to_format(shared.log.format());
     }

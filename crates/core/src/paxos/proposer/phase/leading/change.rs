@@ -77,8 +77,8 @@ pub(crate) struct MemberChange {
     writes_paused_until: Option<Instant>,
     /// The earliest time at which the leader may pause writes again (the next drain).
     next_drain_at: Instant,
-    /// Lengthens the time between two pauses in writing (drains), each time that a drain was too
-    /// short.
+    /// Lengthens the wait before writes are paused again, each time that a pause was too short to
+    /// finish the change.
     drain_pause_backoff: Backoff<6>,
     /// Determines how long the next pause in writing (drain) may last. It grows if disks or links
     /// are slow.
@@ -144,6 +144,8 @@ impl MemberChange {
         self.next_machine_table.as_ref()
     }
 
+    /// Sets the configuration file's list of nodes, which the log records as applied together with
+    /// this change.
     pub(super) const fn set_file_to_record(&mut self, file: Option<Listing>) {
         self.file_to_record = file;
     }
@@ -218,9 +220,10 @@ impl MemberChange {
             self.file_to_record.map(|_| FormatVersion::RECORDS)
         };
         let is_too_old = format.is_some() && format < needed;
-        // Ignore an acceptor that is still in an older epoch, and reports another directory than
-        // the current epoch names. It has missed its readmission, and is about to switch to the
-        // named directory. The next epoch must not name its old one.
+        // Ignore an acceptor that is in an older epoch, if it reports a different data directory
+        // than the current epoch records for it. That acceptor was readmitted with a new directory,
+        // and will switch to it once it hears of that. The next epoch must not record the old
+        // directory.
         let named = current.epoch().acceptors.get(&identity.acceptor);
         let is_replaced = named.is_some_and(|storage| *storage != identity.storage)
             && identity.epoch.as_ref().is_some_and(|theirs| theirs.number() < current.id().number);
@@ -256,8 +259,8 @@ impl MemberChange {
             (Some(_), _) => self.resume_writes_and_back_off(now),
             (None, Some(_)) => self.try_to_pause_writes(now),
             (None, None) if now < self.next_step_at => ChangeStep::Wait,
-            // Give up only if acceptors are silent. Learners may take any time to catch up, but an
-            // acceptor only has to reply.
+            // Give up only if acceptors have not replied in time. There is no such limit for
+            // learners, because they may need long to catch up.
             (None, None)
                 if now.since(self.began_at) > NEW_ACCEPTOR_REPLY_TIMEOUT
                     && self.next_acceptors(epoch).is_none() =>
@@ -273,8 +276,9 @@ impl MemberChange {
         }
     }
 
-    /// Begins a drain (a pause in writing) if it is likely to succeed. Callers wait during a drain,
-    /// so it begins only if the last round of requests took no longer than the drain may last.
+    /// Pauses new writes if the membership change is likely to finish within the pause. Callers
+    /// wait meanwhile. So the pause begins only if the next members last replied in less time than
+    /// the pause may last.
     fn try_to_pause_writes(&mut self, now: Instant) -> ChangeStep {
         if now < self.next_drain_at {
             self.next_step_at = self.next_drain_at;
@@ -284,8 +288,9 @@ impl MemberChange {
         if now.since(self.round_began_at) <= drain {
             self.writes_paused_until = Some(now + drain);
         } else if self.round_began_at >= self.next_drain_at {
-            // The replies took longer than a pause in writing may last, and none of that time was
-            // spent waiting for `next_drain_at`. So the disks or links really are slow.
+            // The replies took longer than a pause in writing may last. The delay was not caused by
+            // waiting for `next_drain_at`, so the disks or links really are slow. Allow a longer
+            // pause.
             self.lengthen_drain();
         }
         ChangeStep::Ask

@@ -17,9 +17,11 @@ use crate::types::{
     Sequence, SessionId, Slot,
 };
 
-// The numbers from which the session ids of the leader's own commands are derived. `RaiseFormat`
-// uses its format version as that number, so these two must differ from every version.
+// The session ids of the leader's own commands are derived from these seeds. `RaiseFormat` uses its
+// format version as the seed, so both must differ from every version.
+/// The seed ("size" in ASCII) of the session id for a command that sets the key-value quota.
 const QUOTA_COMMAND_SESSION: u128 = 0x7369_7a65 << 96;
+/// The seed ("file" in ASCII) of the session id for a command that records the configuration file.
 const FILE_RECORD_COMMAND_SESSION: u128 = 0x6669_6c65 << 96;
 
 /// What this leader has proposed by itself since its election: format versions, its term, quotas,
@@ -33,7 +35,7 @@ pub(super) struct ControlCommands {
     /// The slot in which this leader last proposed a quota. A learner's report of an earlier slot
     /// still shows the old quota.
     last_quota_proposal_slot: Slot,
-    /// An upper bound for the last slot that records the configuration file in the log.
+    /// The highest slot that may hold a command which records the configuration file as applied.
     last_file_record_slot: Slot,
     /// Whether the cluster's first record of the configuration file was proposed.
     has_proposed_first_file_record: bool,
@@ -51,6 +53,7 @@ impl ControlCommands {
         }
     }
 
+    /// Returns the highest format version that this leader has proposed.
     pub(super) const fn proposed_format(&self) -> FormatVersion {
         self.highest_proposed_format
     }
@@ -84,8 +87,9 @@ impl Leading {
             return false;
         }
         let epoch = shared.cluster.epoch();
-        // Raising the format version to `TERMS` begins the first term by itself. So the leader that
-        // proposed the raise needs no further command.
+        // The command that raises the format version to `TERMS` also begins the first term (etcd's
+        // `raft_term`). If this leader has proposed that command, it needs no separate one for its
+        // term.
         let has_first_term = self.control_commands.highest_proposed_format >= FormatVersion::TERMS
             && Term::first_slot_after_restore(epoch).is_none();
         let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
@@ -126,9 +130,10 @@ impl Leading {
         let is_due = shared.log.format() >= Some(FormatVersion::RECORDS)
             && (!self.control_commands.has_proposed_first_file_record
                 || self.is_file_record_current(shared));
-        // Record the file only if it lists this proposer and most acceptors. A proposer that has
-        // joined by gossip, or has a wrong file, may list only a part of the cluster. The proposers
-        // in that part would then decide alone on all later edits.
+        // Record the configuration file only if it lists this proposer and most acceptors. If this
+        // proposer has joined by gossip, or has a wrong file, the file may list only a part of the
+        // cluster. Once it was recorded, the proposers in that part would decide alone on all later
+        // edits.
         let acceptors = shared.cluster.acceptors();
         let listed_count =
             acceptors.iter().filter(|id| listed.role_of(id.node()).is_some()).count();

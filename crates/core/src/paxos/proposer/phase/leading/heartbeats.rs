@@ -17,6 +17,7 @@ use crate::types::{AcceptorId, Ballot, Instant, LearnerId, Quorum, Slot, Tally};
 /// The leader's heartbeat timer, and the replies of the acceptors.
 #[derive(Debug)]
 pub(super) struct Heartbeats {
+    /// When the next heartbeat must be sent.
     due_at: Instant,
     /// When each acceptor last replied. If the leader's own process stalls, these times are moved
     /// forward by the stall, so that the acceptors do not seem silent.
@@ -45,6 +46,7 @@ impl Heartbeats {
         self.heard_at.values_mut().for_each(adjust_time);
     }
 
+    /// Records how full the journal of `acceptor` is.
     pub(super) fn on_journal_pressure(
         &mut self,
         acceptor: AcceptorId,

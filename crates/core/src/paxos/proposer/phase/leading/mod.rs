@@ -62,6 +62,7 @@ pub enum HandOverRefusal {
 /// The outcome of a successful phase 1.
 #[derive(Debug)]
 pub(super) struct Election {
+    /// The ballot that a quorum has promised.
     pub(super) ballot: Ballot,
     /// The acceptors that have promised `ballot`.
     pub(super) promised_by: Tally,
@@ -87,6 +88,7 @@ pub(super) struct Election {
 /// a proposal of this one, which may have been lost.
 #[derive(Debug)]
 pub(crate) struct Leading {
+    /// The ballot of all proposals of this leader.
     ballot: Ballot,
     /// The acceptors that have promised `ballot` in phase 1.
     promised_by: Tally,
@@ -94,19 +96,21 @@ pub(crate) struct Leading {
     /// Until this time, a refusal with a higher ballot probably comes from a rival's election. The
     /// leader then steps down, instead of repeating phase 1 at once.
     expect_rival_until: Instant,
-    /// A learner can ask the leader to decide missing slots, which may need a new phase 1. Until
-    /// this time, such requests start none.
+    /// A learner that cannot determine a slot's value can make the leader repeat phase 1. Until
+    /// this time, the leader does not repeat phase 1 for that reason.
     no_phase1_for_learners_until: Instant,
     /// The slots that are reserved, in flight, or chosen but not known to be delivered.
     pipeline: Pipeline,
-    /// The acceptors outside the primary quorum, and the accept requests that are delayed for them.
+    /// Which acceptors get accept requests at once, and the requests that are held back from the
+    /// others.
     spares: SpareAcceptors,
+    /// The heartbeat timer, and when each acceptor last replied.
     heartbeats: Heartbeats,
     /// Tracks the commands that the leader has proposed by itself, such as a higher format version.
     control_commands: ControlCommands,
-    /// The learners' own commands that are queued or proposed, to drop duplicates. For a tick (a
-    /// clock reading for the leases), the map's key is the number of the previous tick. For any
-    /// other command, it is `None`.
+    /// The commands that learners have submitted and that are queued or proposed, so that
+    /// duplicates can be dropped. A command that advances the lease clock (a tick) is keyed by the
+    /// number of the previous tick. Any other command has the key `None`.
     learner_commands: BTreeMap<Option<u64>, CommandId>,
     /// The change of the members that is under way.
     member_change: Option<Box<MemberChange>>,
@@ -129,9 +133,9 @@ impl Leading {
             is_epoch_sealed,
         } = election;
         let settings = &shared.config.settings;
-        // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Further
-        // requests that arrive now were sent before this phase 1 had ended, and writes must get
-        // some time too.
+        // If a learner's request caused this phase 1, do not repeat phase 1 for a while. Similar
+        // requests that are still arriving are outdated, and repeated elections would starve the
+        // writes.
         let keep_ballot_for =
             if shared.log.has_unresolved_slot() && !planted(Bug::RepeatPhase1AtOnce) {
                 (duration * 2).min(settings.timeout * SLOW_LEARNER_ELECTION_TIMEOUTS)
@@ -143,7 +147,8 @@ impl Leading {
             ballot,
             promised_by: promised,
             elected_at: now,
-            // A refusal caused by a rival takes about as long to arrive as the promises did.
+            // If another proposer is running an election too, the acceptors' refusals will take
+            // about as long to arrive as their promises did.
             expect_rival_until: now + settings.heartbeat + duration * 2,
             no_phase1_for_learners_until: now + keep_ballot_for,
             pipeline: Pipeline::new(now, to_propose, next_slot, is_epoch_sealed),
@@ -242,7 +247,7 @@ impl Leading {
         {
             self.heartbeats.discount_stall(now, stall);
             if stall > shared.config.settings.timeout / 2 {
-                // The other proposers may have begun an election meanwhile.
+                // The other proposers may have begun an election while this process was stalled.
                 self.expect_rival_until = now + timeout;
             }
         }
@@ -266,8 +271,8 @@ impl Leading {
         self.heartbeats.send(shared, now, self.ballot, self.pipeline.first_unchosen(), out);
     }
 
-    /// Applies new settings. `adjust_time` may move the recorded time of each acceptor's last reply
-    /// forward.
+    /// Applies new settings. `adjust_time` is applied to the time of each acceptor's last reply, so
+    /// that a shorter timeout does not expire at once.
     pub(super) fn on_settings(
         &mut self,
         now: Instant,
@@ -380,8 +385,8 @@ impl Leading {
         }
         if self.heartbeats.own_stall_duration(now).is_some() {
             // This leader was replaced while its process was stalled. Send the overdue heartbeat
-            // anyway. It shows the other proposers that their election was needless, so they
-            // lengthen their timeout.
+            // anyway. It shows the other proposers that the old leader was only slow, so they
+            // lengthen their election timeout.
             out.extend(shared.cluster.peers().heartbeats(self.ballot));
         }
         Some(Transition::FollowLeader(ballot))

@@ -35,6 +35,7 @@ pub(crate) struct Pipeline {
     /// The slots whose value is fixed but not sent yet: values that phase 1 has found, and the
     /// leader's own commands. They are sent before any batch from the queue.
     reserved_batches: BTreeMap<Slot, Batch>,
+    /// The slots that are proposed but not chosen yet.
     in_flight: BTreeMap<Slot, Proposal>,
     /// The commands of the slots that are chosen, but not known to be delivered.
     undelivered_commands: BTreeMap<Slot, Vec<CommandId>>,
@@ -60,8 +61,11 @@ pub(crate) struct Pipeline {
 /// A batch in flight, with the votes for it.
 #[derive(Debug)]
 pub(super) struct Proposal {
+    /// The proposed value.
     batch: Batch,
+    /// The digest of `batch`. Votes carry this digest instead of the value.
     digest: BatchDigest,
+    /// The acceptors that have voted for this proposal.
     votes: Tally,
     /// The number of distinct voters, counted separately from `votes`. The simulator compares the
     /// two, to detect a repeated vote that is counted twice.
@@ -122,6 +126,7 @@ impl Pipeline {
         assert_eq!(bytes, self.window.bytes(), "the window has the slots in flight");
     }
 
+    /// Returns the first slot that has no value yet.
     pub(super) const fn next_slot(&self) -> Slot {
         self.next_slot
     }
@@ -148,6 +153,7 @@ impl Pipeline {
         self.unchosen_count() == 0
     }
 
+    /// Returns whether the last slot holds the command that ends the epoch.
     pub(super) const fn is_epoch_sealed(&self) -> bool {
         self.is_epoch_sealed
     }
@@ -169,8 +175,8 @@ impl Pipeline {
         self.highest_slot_with_quorum >= slot
     }
 
-    /// Returns whether a learner has reported as delivered every slot that an earlier leader may
-    /// have chosen.
+    /// Returns whether the slots of earlier leaders are known to be applied: a learner has reported
+    /// every slot that such a leader may have chosen.
     pub(super) fn are_earlier_slots_delivered(&self) -> bool {
         self.delivered_through.next() >= self.first_own_slot
     }
@@ -187,6 +193,7 @@ impl Pipeline {
         )
     }
 
+    /// Returns the flow-control window, which limits the bytes in flight.
     pub(super) const fn window(&self) -> &Window {
         &self.window
     }
@@ -226,6 +233,7 @@ impl Pipeline {
         slot
     }
 
+    /// Returns whether any slot has a value that is fixed but not sent yet.
     pub(super) fn has_reserved_slots(&self) -> bool {
         !self.reserved_batches.is_empty()
     }
@@ -354,8 +362,8 @@ impl Pipeline {
         let (last_chosen, chosen_at) = self.last_chosen;
         let backlog_timeout = self.window.reply_timeout();
         for (&slot, proposal) in &mut self.in_flight {
-            // A slot above the last chosen one had to wait for that slot at the acceptors. So its
-            // timeout starts only when that slot was chosen.
+            // Acceptors handle slots in order, so a slot above the last chosen one was queued
+            // behind it. Start its resend timeout only from when that earlier slot was chosen.
             let was_behind = slot > last_chosen && !planted(Bug::ResendBehindBacklog);
             let since = if was_behind { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
             if now.since(since) < backlog_timeout.max(proposal.resend_backoff.wait(timeout)) {

@@ -47,7 +47,9 @@ impl Leading {
         self.begin_change(shared, now, request)
     }
 
-    /// Begins to apply an edit of the configuration file, as `plan` describes.
+    /// Begins to change the cluster's members to match an edited configuration file. `plan` holds
+    /// the resulting members, and the file's list of nodes to record in the log as applied. If the
+    /// voting members stay the same, only that record is proposed.
     pub(crate) fn follow_file(
         &mut self,
         shared: &mut Shared,
@@ -62,8 +64,9 @@ impl Leading {
             || !self.is_file_record_current(shared)
             || shared.known_file() != Some(plan.based_on)
         {
-            // The `plan` was made from an outdated configuration file, or from an outdated record
-            // of that file in the log. Following such a plan could undo a later edit.
+            // The `plan` is not ready, or may be outdated: the configuration file, or the log's
+            // record of the last applied file, may have changed since. Following such a plan could
+            // undo a later edit.
             return Err(ChangeRefusal::Busy);
         }
         if plan.edit.next == Members::of(current) {
@@ -111,9 +114,10 @@ impl Leading {
         Ok(self.member_change.insert(Box::new(MemberChange::new(now, members, renewed, record))))
     }
 
-    /// Keeps a pending edit of the configuration file from undoing a change to the members `next`.
-    /// If the two conflict, returns the list of nodes to record in the log with the change. That
-    /// list marks the conflicting part of the edit as already applied.
+    /// Prevents a pending edit of the configuration file from later undoing the change to the
+    /// members `next`. If the edit conflicts with that change, returns a list of nodes to record in
+    /// the log as the last applied file. The conflicting part of the edit then counts as already
+    /// applied.
     fn file_record_overruling_edit(&self, shared: &Shared, next: &Members) -> Option<Listing> {
         let file = shared.known_file().filter(|_| self.is_file_record_current(shared))?;
         file.listing_if_edit_overruled(&Members::of(shared.cluster.epoch()), next)
@@ -215,8 +219,8 @@ fn query_next_members(
     for &acceptor in &next.acceptors {
         out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce })));
     }
-    // The learners that the change removes (`leaving`) may have values that a remaining learner has
-    // lost. The remaining learner fetches those values before it replies.
+    // Tell the remaining learners which learners the change removes. If a remaining learner has
+    // lost values, it fetches them from the removed learners before it replies.
     let removed = shared.cluster.epoch().learners.difference(&next.learners).copied();
     let leaving: BTreeSet<_> =
         removed.filter(|id| shared.cluster.is_connected(id.node())).collect();

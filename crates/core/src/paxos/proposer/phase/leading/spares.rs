@@ -23,17 +23,17 @@ const DEFERRED_SLOTS_MAX: usize = 64;
 const DEFERRED_BYTES_MAX: usize = 64 << 10;
 
 /// An accept request to the spare acceptors (those beyond a quorum) may be deferred this many times
-/// longer if its slot is already chosen. Such a request only matters to a learner that cannot reach
-/// the other acceptors. Without the longer delay, the spares would get each request separately at a
-/// few hundred slots a second.
+/// longer if its slot is already chosen. Their votes then only matter to a learner that cannot
+/// reach the other acceptors. The longer delay lets requests be sent together even at a moderate
+/// load of a few hundred slots a second.
 pub(super) const CHOSEN_SLOT_DELAY_FACTOR: u32 = 4;
 
 /// How long the leader may defer accept requests to the spare acceptors, which are those beyond a
 /// quorum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SpareDelays {
-    /// The delay for a slot that is not chosen yet. If the slot turns out to need a deferred vote,
-    /// its writes are delayed by this long.
+    /// The delay for a slot that is not chosen yet. If one of the acceptors that were asked first
+    /// fails to vote, the slot's writes wait this long.
     pub(super) for_unchosen_slot: Duration,
     /// The delay for a slot that is already chosen.
     pub(super) for_chosen_slot: Duration,
@@ -111,10 +111,10 @@ impl SpareAcceptors {
         self.primary_quorum.len() < quorum.acceptors().len()
     }
 
-    /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether slots have
-    /// needed votes from outside the primary quorum for longer than `timeout`. A single such slot
-    /// does not matter: an acceptor outside that quorum can get a new request early, together with
-    /// older requests, and be faster by chance.
+    /// Records that a slot, proposed at `since`, was chosen by `votes`. Returns whether the primary
+    /// quorum (the acceptors that are asked first) has been too slow for longer than `timeout`, so
+    /// that slots needed other votes. A single such slot means nothing: another acceptor can get a
+    /// request early, together with older requests, and be faster by chance.
     pub(super) fn track_primary_quorum_lateness(
         &mut self,
         votes: &Tally,
@@ -174,7 +174,7 @@ impl SpareAcceptors {
         )
     }
 
-    /// Sends all deferred accept requests to the acceptors outside the primary quorum.
+    /// Sends all deferred accept requests to the acceptors that did not get them at once.
     pub(super) fn send_deferred_accepts(&mut self, quorum: &Quorum, out: &mut Vec<Effect>) {
         self.deferred_bytes = 0;
         for accept in self.deferred_accepts.drain(..) {
