@@ -36,7 +36,8 @@ impl PartialOrd for SessionId {
     }
 }
 
-/// The bits of a session id that count the sessions since the gateway started.
+/// A mask for the low bits of a session id, which count the sessions that the gateway has opened
+/// since it started.
 const SESSION_COUNTER_BITS: u128 = 0xffff_ffff;
 
 impl SessionId {

@@ -61,9 +61,11 @@ pub struct Succession {
 /// limits count applied writes, not time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Learners remember an idempotency key for this many indices after its use.
+    /// After an idempotency key is used, learners remember it until the list of values has advanced
+    /// by this many indices.
     pub idempotency_window: u64,
-    /// Learners evict a session when this many indices have passed since its last command.
+    /// Learners evict a session when the list of values has advanced by this many indices since the
+    /// session's last command.
     pub session_window: u64,
     /// The maximum number of sessions. Opening one more evicts the session that has been idle
     /// longest.
@@ -278,7 +280,9 @@ impl fmt::Display for EpochId {
 #[derive(Debug, Clone)]
 pub struct Membership {
     epoch: Arc<Epoch>,
+    /// The id of `epoch`, computed once.
     id: EpochId,
+    /// The quorums of the acceptors of `epoch`, computed once.
     quorum: Arc<Quorum>,
 }
 

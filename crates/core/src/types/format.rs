@@ -43,15 +43,16 @@ impl FormatVersion {
     pub const SCOPES: Self = Self(7);
 
     /// The version in which learners push watch events to client nodes. From this version on, a
-    /// learner also declines a slow read that arrives over a link between nodes.
+    /// learner also declines a read that arrives over a node-to-node link if the read would take
+    /// long.
     pub const HUBS: Self = Self(7);
 
     /// The version in which a learner moves old appended values out of its log into separate value
     /// files.
     pub const VOLUMES: Self = Self(7);
 
-    /// The version in which a journal marks its frames with a random number (salt), and learners
-    /// repair each other's damaged files.
+    /// The version in which an acceptor's journal marks its frames with a random number (salt), and
+    /// learners repair each other's damaged files.
     pub const REPAIRS: Self = Self(8);
 
     /// The version in which the log records which configuration file was last applied.

@@ -31,7 +31,7 @@ pub struct Table {
     pub free: Vec<[NodeId; 4]>,
     /// The highest number that a machine has had.
     pub last_number: u64,
-    /// The range of machine numbers that API calls such as `MemberAdd` have assigned. A
+    /// The range of machine numbers that were assigned through API calls such as `MemberAdd`. A
     /// configuration file cannot add a machine with one of these numbers.
     pub called: Option<RangeInclusive<u64>>,
     /// Set if the nodes' shared authentication key may be known outside the cluster. Holds a
@@ -62,9 +62,9 @@ pub struct Entry {
 /// A machine's names, node ids and ports, as one line of a configuration file gives them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// Identifies the machine, also in certificates.
+    /// The machine's unique number, which also identifies it in certificates.
     pub number: u64,
-    /// The machine's name in files and messages.
+    /// The machine's name in configuration files and in messages for people.
     pub name: String,
     /// The machine's name in etcd's API, if that differs from `name`.
     pub member_name: Option<String>,
@@ -144,7 +144,7 @@ impl Table {
         table
     }
 
-    /// The entry with this id.
+    /// Returns the entry of the machine with this etcd member id.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.id == id)

@@ -20,7 +20,7 @@ macro_rules! bugs {
         }
 
         impl Bug {
-            /// All bugs, in the order in which the protocol reaches their places.
+            /// All bugs, roughly in the order in which the protocol reaches their faulty branches.
             pub const ALL: &[Self] = &[$(Self::$bug,)+];
 
             /// The name of the variant.
@@ -45,7 +45,7 @@ macro_rules! bugs {
 bugs! {
     /// A leader raises the format version although a learner cannot read it.
     RaiseFormatTooEarly,
-    /// A new leader refuses requests to the keys before it knows the format version in force.
+    /// A new leader refuses key-value requests until it knows which format version is active.
     RefuseUnknownFormat,
     /// An acceptor replies before its journal is synced.
     AnswerBeforeSync,
@@ -67,7 +67,8 @@ bugs! {
     WipedVotes,
     /// An acceptor reports its highest vote, but leaves out the newest ones.
     MarkBelowNewestVote,
-    /// An idle acceptor reports its highest vote for an epoch in which it does not vote.
+    /// An idle acceptor replies with its highest vote even to a request of an epoch in which it is
+    /// not a voter.
     IdleInAnyEpoch,
     /// An acceptor that joins the next epoch keeps its votes of the last one.
     KeepVoidVotes,
@@ -104,7 +105,7 @@ bugs! {
     SkipHighestAccepted,
     /// A new leader closes every open slot with a no-op.
     NoopOverAccepted,
-    /// A new leader proposes new commands from the first open slot on.
+    /// A new leader proposes new commands in undecided slots that may already have accepted values.
     StartInOpenSlots,
     /// A new leader proposes in slots that acceptors have trimmed.
     ProposeBelowTrimmed,
@@ -119,46 +120,53 @@ bugs! {
 
     /// A cluster is formed although a learner may know an older one.
     FormWithoutLearners,
-    /// An empty cluster is formed with a learner that was made to join another one.
+    /// A new, empty cluster is formed with a learner that was set up to join an existing cluster.
     FormWhileJoining,
     /// A leader ends the epoch before the learners have on disk what the acceptors will forget.
     SealBeforeStored,
-    /// A leader that ends the epoch counts what learners reported before it had asked.
+    /// Before it ends an epoch, a leader relies on reports that learners sent before its request.
     CountOldReports,
     /// A leader that has ended the epoch fills later slots when a learner asks for them.
     FillAboveSeal,
-    /// A new leader proposes a seal again although an earlier leader had found that it was not
-    /// chosen.
+    /// A new leader proposes a seal (the command that ends an epoch) again, although an earlier
+    /// leader found that it was not chosen.
     ProposeVoidSeal,
-    /// A new leader treats a seal in a trimmed slot as possibly chosen.
+    /// A new leader treats a seal (the command that ends an epoch) in a trimmed slot as possibly
+    /// chosen.
     ProposeTrimmedSeal,
     /// Phase 1 of an epoch covers slots of the previous epoch.
     PrepareBelowSeal,
-    /// A new leader proposes nothing until a command comes, so a seal that it has not seen can
-    /// still be chosen.
+    /// A new leader proposes nothing until a command arrives, so an earlier proposal to end the
+    /// epoch can still be chosen unnoticed.
     LeadInSilence,
     /// A leader that has handed over without stopping never tries to lead again.
     RestAfterHandOver,
     /// A proposer treats every difference between its configuration file and the members as an
     /// edit.
     FollowUneditedFile,
-    /// A leader follows an edit of its file before the other proposers have the same file.
+    /// A leader applies an edit of its configuration file before the other proposers have the same
+    /// file.
     FollowOneFile,
-    /// A leader records an edit that no running proposer has seen, and does not apply it.
+    /// A leader records an edit of the configuration file in the log, but does not apply it unless
+    /// a running proposer saw the file change.
     ForgetEdit,
-    /// A leader applies the recorded file again after a command has changed the members.
+    /// A leader applies an unchanged configuration file again, and so undoes a command that has
+    /// changed the members.
     UndoCommand,
-    /// A seal changes the members for a file, and leaves the record to a later slot.
+    /// A configuration file's change of members is logged in one slot, and the record that the file
+    /// was applied only in a later slot.
     SealWithoutRecord,
-    /// Proposers apply their file although most proposers of the recorded one lack it.
+    /// Proposers apply an edited configuration file without a majority of the proposers in the
+    /// previously applied file.
     FollowWithoutMajority,
-    /// A leader counts what a proposer said about its file before the last record.
+    /// A leader mistakes a proposer's outdated gossip about its configuration file for a new edit.
     CountOldFile,
     /// Nodes keep dialling a dead node at an address that now belongs to another node.
     CallFormerNode,
-    /// A machine that is neither listed nor a member still takes part.
+    /// A machine still takes part although it is neither in the configuration file nor a member.
     AdmitRemoved,
-    /// A machine is refused as soon as the file omits it, although its acceptor still votes.
+    /// A machine is refused as soon as the configuration file omits it, although its acceptor still
+    /// votes.
     ShutOutMember,
 
     /// A learner adds up votes of different ballots.
@@ -175,7 +183,7 @@ bugs! {
     ReadWithoutRound,
     /// The reply of a single acceptor is enough for a linearizable read.
     ReadFromOne,
-    /// A linearizable read joins a round that began before it arrived.
+    /// A linearizable read relies on a query of the acceptors that began before the read arrived.
     ReadJoinsRound,
     /// A linearizable read is answered before the learner has delivered all that it must contain.
     ReadUndelivered,
@@ -184,7 +192,7 @@ bugs! {
     AnswerAtSeal,
     /// A learner that began with an empty directory answers stale reads before it has caught up.
     ServeWhileEmpty,
-    /// A learner counts votes of the last epoch by the quorums of the next one.
+    /// A learner counts votes of the previous epoch towards the quorums of the new epoch.
     KeepUncountedVotes,
     /// A learner admits a stale read without checking that it has caught up.
     AdmitEveryStaleRead,
@@ -192,19 +200,20 @@ bugs! {
     IgnoreAfter,
     /// A learner reports a write as not applied although it may be in a deleted slot.
     DenyDeleted,
-    /// A learner sends no entry to another learner if the first one is larger than a page.
+    /// A learner sends no log entries to another learner if the first entry exceeds the size limit
+    /// of a reply.
     StallAtLargeEntry,
 
     /// A learner deletes slots that it needs to start again.
     DeleteNeeded,
-    /// A learner sends the entries of its value files, which omit writes to keys, as complete
-    /// slots.
+    /// A learner sends entries from its value files as complete slots, although those files omit
+    /// the key-value writes.
     SendVolumeAsSlots,
     /// A value file also gets the values of writes that were not applied.
     MoveRefusedValues,
     /// A checkpoint does not list the value files.
     ForgetVolumes,
-    /// A learner deletes a snapshot that another one is fetching.
+    /// A learner deletes a snapshot while another learner is fetching it.
     DeleteFetched,
     /// A learner begins a checkpoint before the previous one is written.
     OverlapCheckpoints,
@@ -219,15 +228,18 @@ bugs! {
     /// An acceptor of a restored cluster does not know that the slots of the backup are already
     /// used.
     ForgetBackup,
-    /// A restored cluster uses indices again that callers may have seen.
+    /// A restored cluster appends values at indices that callers may already have seen.
     ReuseIndices,
-    /// The first leader of a restored cluster does not propose the jump of the revisions.
+    /// The first leader of a restored cluster does not skip the revisions that callers may already
+    /// have seen.
     LeadWithoutJump,
-    /// A linearizable read in a restored cluster is answered before the revisions have jumped.
+    /// A restored cluster answers a linearizable read before it has skipped the revisions that
+    /// callers may already have seen.
     ReadBeforeJump,
-    /// A learner raises the revision although older programs refuse that request.
+    /// A learner raises the store's revision although older binaries refuse that request.
     RaiseBeforeFormat,
-    /// An import raises the revision and compacts the history although the revision is higher.
+    /// An import raises the store's revision and compacts the history, although the store is
+    /// already above the imported revision.
     RaiseAgain,
 
     /// A learner that starts from its checkpoint has forgotten the sessions.
@@ -245,16 +257,17 @@ bugs! {
     /// An idempotency key used with another value repeats the first outcome.
     KeyForAnyValue,
 
-    /// A request to the keys that arrives twice is applied twice.
+    /// A key-value request that arrives twice is applied twice.
     RepeatRequest,
-    /// The time to live of a lease is counted from its grant instead of from a later tick.
+    /// A lease's time to live is counted from its grant, instead of from a later clock reading
+    /// (tick) in the log.
     LeaseFromGrant,
-    /// The time to live of a lease is counted from the next tick, which may be older than the
-    /// grant.
+    /// A lease's time to live is counted from the next clock reading (tick) in the log, which may
+    /// have been taken before the grant.
     LeaseFromNextTick,
     /// A renewal does not change when a lease ends.
     KeepOldDeadline,
-    /// The first tick after an outage advances the lease clock by the whole outage.
+    /// The first clock reading (tick) after an outage advances the lease clock by the whole outage.
     JumpOverOutage,
     /// A learner that starts from its checkpoint has forgotten the leases that have no deadline
     /// yet.
@@ -264,61 +277,74 @@ bugs! {
     /// The response to a watch ends within a revision, and the next response begins after that
     /// revision.
     SplitRevision,
-    /// A caller with prefixes can use a lease that has keys outside of them.
+    /// A caller that is restricted to key prefixes can use a lease that has keys outside those
+    /// prefixes.
     UseSharedLease,
 
-    /// The quota of the keys applies to slots before format version 7.
+    /// The size limit (quota) of the key-value store is enforced in slots before format version 7.
     QuotaBeforeFormat,
-    /// A leader proposes the default for a setting of the keys that its file does not name.
+    /// A leader proposes the default for a setting of the key-value store that its configuration
+    /// file omits.
     ProposeUnnamedQuota,
-    /// A command replaces the quota although that has changed since the leader saw it.
+    /// A command replaces the store's size limit (quota), although the limit has changed since the
+    /// leader read it.
     ReplaceChangedQuota,
-    /// The keys take the bytes that are reserved for the history.
+    /// The current keys use up the part of the store's quota that is reserved for past revisions.
     TakeHistoryReserve,
-    /// The count of the history's bytes falls only as the memory is freed.
+    /// Compacted revisions count towards the size of the history until their memory is freed.
     CountUntilFreed,
-    /// A checkpoint has compacted versions that wait to be freed.
+    /// A checkpoint includes versions of keys that are compacted but not yet freed.
     SaveUnfreed,
-    /// A learner lets history expire that is not old yet.
+    /// A learner compacts revisions that have not reached their maximum age yet.
     ExpireEarly,
 
-    /// A current watch reads its events from the history.
+    /// A watch that has caught up still reads its events from the history, which a compaction can
+    /// remove.
     CurrentReadsHistory,
-    /// A watch becomes current when it still lacks the hub's newest revision.
+    /// A watch counts as caught up before it has received the learner's newest revision.
     CurrentTooEarly,
-    /// A watch becomes current only after the hub's next revision.
+    /// A watch that has received everything counts as caught up only after the learner's next
+    /// revision.
     CurrentTooLate,
-    /// A watch stays current when its learner takes over a snapshot.
+    /// A watch still counts as caught up after its learner has skipped revisions by loading a
+    /// snapshot.
     CurrentAcrossSnapshot,
-    /// An announcement moves the position of a watch that is catching up.
+    /// When a learner announces its newest revision, even the watches that are still catching up
+    /// advance to that revision.
     AnnounceToAll,
-    /// A hub answers a request for progress although events of that stream are still to be sent.
+    /// A learner answers a watch stream's progress request before it has sent all events of that
+    /// stream.
     ProgressOvertakes,
-    /// A client node forgets at a failover which revisions a stream was told.
+    /// After a failover to another learner, a client node forgets which revisions it has reported
+    /// to a watch stream.
     ProgressFalls,
-    /// The progress of a stream can be lower than the revision before the start of a watch.
+    /// A progress notification can report a revision below the one just before a watch's start.
     ProgressBelowStart,
-    /// The progress of a stream can be lower than a write that its node has already confirmed.
+    /// A progress notification can report a revision below that of a write which the same node has
+    /// acknowledged.
     ProgressBelowAnswer,
     /// A watch with a start revision is created at a lower revision than its node has already
     /// returned.
     CreatedBelowAnswer,
-    /// A client node passes on other notices between the pieces of a revision.
+    /// A client node sends a watch stream other notices between the pieces of a large revision.
     NoticeBetweenPieces,
-    /// A stream borrows the whole budget, although its caller does not read.
+    /// A watch stream borrows all of the node's memory budget for events, although its caller does
+    /// not read.
     BorrowWhileStalled,
-    /// A hub whose learner reaches no quorum keeps confirming its revision.
+    /// A learner that reaches no quorum keeps confirming to its watches that it is up to date.
     ConfirmWhileCutOff,
 
     /// A gateway says that a command was not applied, although it may have been proposed.
     DenyInDoubt,
-    /// A gateway opens a session again while the first attempt may still be chosen.
+    /// A gateway retries opening a session under the same id while an earlier attempt may still be
+    /// chosen.
     ReopenSession,
-    /// A gateway with an evicted session repeats a possibly applied command under a new name.
+    /// A gateway whose session was evicted resends a possibly applied command under a new command
+    /// id.
     RenameInDoubt,
     /// A gateway that was cut off does not notice that a leader is back.
     StayCutOff,
-    /// A gateway that is cut off lets new writes wait.
+    /// A gateway that cannot reach a leader lets new writes wait instead of refusing them.
     WaitWhileCutOff,
     /// A client node that cannot reach the leader does not look for a relay.
     WriteWithoutDetour,
@@ -329,7 +355,8 @@ bugs! {
     /// A node that receives heartbeats does not look for a relay, although it cannot send to the
     /// leader.
     TrustOneWay,
-    /// A leader does not tell a learner what is chosen, although the learner sees too few votes.
+    /// A leader does not tell a learner what is chosen, although the learner receives too few votes
+    /// to find out itself.
     LeaveLearnerStuck,
     /// A leader proposes a command that is too large for a message or a segment.
     ProposeTooLarge,
@@ -337,7 +364,8 @@ bugs! {
     OverfillBatch,
     /// Journal recovery mistakes bytes inside a value for the header of a batch.
     FrameInValue,
-    /// A reader mistakes zeros for the end of a segment, and continues with the next segment.
+    /// While reading segment files, a node mistakes zeroed bytes for the end of a segment, and
+    /// continues with the next segment.
     ZerosEndSegment,
     /// A learner that has lost the start of its log deletes its value files.
     TidyWithoutStart,
@@ -347,11 +375,12 @@ bugs! {
     DeleteBeforeRepair,
     /// A learner reports slots as durable although it could not restart with them.
     DurableWhileDamaged,
-    /// A learner gives up its state because one other learner differs.
+    /// A learner discards its state because a single other learner has a different state.
     MinorityWins,
-    /// An acceptor deletes its damaged journal before a seal has replaced it.
+    /// An acceptor deletes its damaged journal before a new epoch has made the votes in it
+    /// obsolete.
     DropJournalBeforeSeal,
-    /// A node writes without checking that its disk has space.
+    /// A node writes without checking that its disk has free space.
     NoReserve,
     /// An acceptor that writes its journal again leaves out its votes.
     RewriteWithoutVotes,
@@ -365,7 +394,8 @@ bugs! {
     KeepShortTimeout,
     /// Proposers that start together all begin an election at once.
     StartTogether,
-    /// A new cluster waits a whole round for a learner that starts after the proposer.
+    /// A new cluster does not query a late learner as soon as it connects, but only at the next
+    /// periodic retry.
     AskLearnerLate,
     /// After the leader is killed, all proposers begin an election at once.
     SucceedTogether,
@@ -373,49 +403,55 @@ bugs! {
     AskOnce,
     /// Pre-vote replies from different times are added up to a quorum that has no leader.
     AddOldAnswers,
-    /// On slow disks, each successor of a killed leader interrupts the one before it.
+    /// On slow disks, each proposer that tries to succeed a killed leader interrupts the election
+    /// of the previous one.
     SucceedInSilence,
     /// A learner waits for slots that only a replaced leader would have sent.
     AwaitOldLeader,
     /// A learner fetches the same votes again and again while their slot is not chosen.
     FetchUnchosen,
-    /// After lost requests, a learner fetches votes although it was offered a snapshot.
+    /// After its requests were lost, a learner fetches votes from acceptors although another
+    /// learner has offered it a snapshot.
     FetchDespiteOffer,
-    /// A learner takes one useless snapshot after the other, and never asks the acceptors.
+    /// A learner keeps loading snapshots that do not advance it, and never asks the acceptors.
     TakeOffersForEver,
     /// While the gossip of any node is overdue, all nodes of a process gossip at their full rate.
     GossipStorm,
-    /// A leader repeats a slow phase 1 for its learners without a pause.
+    /// When learners ask for missing slots, a leader repeats a slow phase 1 without a pause.
     RepeatPhase1AtOnce,
-    /// An idle leader that is cut from its successor never finds out that it was replaced.
+    /// An idle leader that is disconnected from its successor never finds out that it was replaced.
     LeadBesideSuccessor,
-    /// After a restart, a pre-vote responder denies that there is a leader before it can have heard
-    /// one.
+    /// Right after a restart, a node replies to pre-votes that there is no leader, before a
+    /// heartbeat could have reached it.
     ForgetLeaderAtStart,
     /// A leader that was just elected competes with a rival of the same election.
     FightRival,
     /// A new leader competes with a rival of the same election if slow links or disks delay the
     /// refusal.
     FightFarRival,
-    /// During a long slot, a lease is renewed although it was revoked meanwhile.
+    /// While a learner is busy applying a slow slot, it renews a lease that has been revoked
+    /// meanwhile.
     RenewRevoked,
-    /// During a long slot, a lease is renewed although it has expired meanwhile.
+    /// While a learner is busy applying a slow slot, it renews a lease that has expired meanwhile.
     RenewExpired,
-    /// During a long slot, a caller renews a lease that has got another caller's key meanwhile.
+    /// While a learner is busy applying a slow slot, it lets a caller renew a lease although a key
+    /// outside that caller's prefixes was just attached to the lease.
     RenewShared,
-    /// A range continues at the newest revision of another learner.
+    /// After a failover, a range read continues at the new learner's newest revision, instead of
+    /// its original revision.
     ResumeAtOtherRevision,
-    /// A range continues after the part in which its learner failed.
+    /// After a failover, a range read skips the rest of the response part that the failed learner
+    /// was sending.
     SkipPart,
     /// A serializable read uses the reply of a second learner, although that learner lags.
     StaleHedge,
-    /// A linearizable read on a node that is cut off waits for its whole timeout.
+    /// A linearizable read on a node that cannot reach the cluster waits for its whole timeout.
     ReadWhileCutOff,
-    /// A learner applies a write that an old table of users has admitted.
+    /// A learner applies a write that was authorized with an outdated user table.
     ApplyOldVersion,
-    /// A learner answers a read that an old table of users has admitted.
+    /// A learner answers a read that was authorized with an outdated user table.
     ReadWithOldTable,
-    /// A node refuses a caller without confirming its table of users.
+    /// A node refuses a caller without checking that its copy of the user table is up to date.
     RefuseWithOldTable,
     /// A node that has no table of users yet admits everybody.
     NoTableIsOpen,
@@ -425,104 +461,126 @@ bugs! {
     LoginSurvivesPassword,
     /// A user that may only write a key gets its previous value.
     PreviousWithoutRead,
-    /// A user's pass stays valid when one of its roles loses a permission.
+    /// Requests that were authorized earlier stay valid after one of the user's roles has lost a
+    /// permission.
     KeepOldPass,
-    /// A node takes an older table of users from a learner that lags.
+    /// A node replaces its copy of the user table with an older table from a lagging learner.
     TakeOlderTable,
-    /// An archiver continues after an increment that the bucket has not stored.
+    /// An archiver continues after an incremental backup that the storage bucket has not stored.
     AdvanceBeforeStored,
-    /// A chain gets its marker before its base is stored.
+    /// An archiver marks a chain of backups as usable before the chain's full backup is stored.
     CompleteBeforeBase,
-    /// After a broken response, an archiver writes other bytes under the same names.
+    /// After a broken response, an archiver uploads different bytes under the same object names.
     ReuseObjectName,
-    /// An extract mistakes a missing increment for the end of its chain.
+    /// Extracting a backup from an archive mistakes a missing incremental backup for the end of the
+    /// backup chain.
     SkipHole,
-    /// A chain continues although the cluster has chosen other slots before its end.
+    /// An archiver extends a chain of incremental backups although the cluster's log has diverged
+    /// from that chain.
     JoinOtherHistory,
-    /// An archiver asks for increments only when the base is stored.
+    /// An archiver requests incremental backups only after the full backup is stored.
     FollowAfterBase,
-    /// Retention deletes the chains of another cluster.
+    /// When an archiver deletes old backups, it also deletes those of another cluster.
     ExpireOtherCluster,
-    /// Retention counts an incomplete chain among the two that stay.
+    /// When an archiver deletes old backups, it counts an incomplete backup chain as one of the two
+    /// that it keeps.
     CountIncompleteChain,
-    /// An extract includes the command that passes its revision.
+    /// A backup that is extracted up to a target revision includes the first command beyond that
+    /// revision.
     StopOneCommandLate,
-    /// A restore from an archive ignores the revisions of its other chains.
+    /// A restore from one backup chain ignores the higher revisions in the archive's other chains.
     ForgetHighestRevision,
-    /// Each restore from an archive counts the time since 2020 again.
+    /// A restore skips revisions in proportion to the time since 2020, even for the time that
+    /// earlier restores have already skipped.
     ForgetJumpedTime,
     /// Readers see a revision with only half of its changes.
     ShowHalfRevision,
-    /// A learner applies a large transaction while older learners refuse it.
+    /// A learner applies a large transaction although learners of older releases refuse it.
     LargeTxnBeforeFormat,
     /// An upgrade changes the cluster id that callers have seen.
     ChangeClusterId,
-    /// An edit that a running proposer has seen needs no majority of the recorded proposers.
+    /// An edit of the configuration file that a running proposer has seen is applied without a
+    /// majority of the previously listed proposers.
     TrustSeenEdit,
-    /// A gateway whose memory is rolled back gives new commands the ids of old commands.
+    /// A gateway whose memory is rolled back to an earlier state gives new commands the ids of old
+    /// commands.
     CountWithoutTags,
     /// A gateway whose memory is rolled back keeps sending messages that the leader drops as old.
     StayMuteAfterRollback,
     /// A gateway whose memory is rolled back treats a forgotten command as never applied.
     ResendAfterRollback,
-    /// Learners that differ without a majority still confirm writes.
+    /// Learners confirm writes although their states differ and no majority shows which state is
+    /// right.
     ConfirmInDispute,
-    /// A learner with holes lets a change remove the only learner that can fill them.
+    /// A learner with gaps in its values lets a membership change remove the only learner that can
+    /// fill the gaps.
     StoredWithHoles,
     /// An acceptor mistakes an unreadable block after its last intact batch for the end of its
     /// journal.
     UnreadableIsEnd,
-    /// An acceptor passes over a closed segment whose votes are not trimmed.
+    /// An acceptor skips a finished journal segment although the votes in it are not trimmed.
     SkipUntrimmedSegment,
     /// A node never reads a file again after a read error.
     NeverReread,
-    /// An acceptor that has resumed its identity ignores an epoch that names its standby.
+    /// An acceptor that has resumed its old storage identity ignores an epoch that names its
+    /// standby (replacement) identity.
     ForgetStandby,
-    /// An acceptor gives up its journal for an epoch that is over.
+    /// An acceptor abandons its journal to join an epoch that has already ended.
     AdoptForOldEpoch,
-    /// An acceptor keeps trimmed votes from a learner that has lost their slots.
+    /// An acceptor withholds trimmed votes that it still has on disk from a learner that has lost
+    /// those slots.
     HideTrimmedVotes,
-    /// A recovery takes the oldest vote of a slot.
+    /// A learner that recovers a slot from the acceptors' votes takes the vote with the lowest
+    /// ballot.
     RecoverLowestBallot,
     /// A learner never returns to a checkpoint that it once could not read.
     LeaveStateAside,
-    /// A repair deletes an old file before the log has all its slots.
+    /// A learner that repairs its log deletes a quarantined file before the new log has all slots
+    /// of that file.
     DropAsideEarly,
-    /// A repair keeps all old files until it has copied the whole list.
+    /// A learner that repairs its files keeps all old files until it has copied the whole list of
+    /// values.
     CopyWholeList,
-    /// A learner keeps the older state of another one, although it can read its own again.
+    /// A learner keeps an older state that it copied from another learner, although its own state
+    /// is readable again.
     KeepOlderState,
-    /// A learner asks again for a page that is still arriving.
+    /// A lagging learner requests a page of slots again while that page is still arriving.
     AskWhileArriving,
-    /// A learner takes every page of a long lag from all acceptors.
+    /// A learner that is far behind fetches every page of votes from all acceptors.
     FetchFromAll,
-    /// Leaders and gateways resend writes that wait behind earlier ones.
+    /// Leaders and gateways resend writes that are not lost, but only queued behind earlier writes.
     ResendBehindBacklog,
-    /// A change of the members never gives slow disks more time.
+    /// A membership change never lengthens its pause in writing, so slow disks cannot catch up.
     KeepShortDrain,
-    /// Ticks stay slow after a grant and before an expiry.
+    /// Learners do not log clock readings (ticks) more often after a lease is granted or before it
+    /// expires.
     TickSlowlyAlways,
     /// A learner sends its oldest snapshot and all later slots, in place of its current state.
     SendOldestSnapshot,
     /// A learner asks again for lost values that are still arriving.
     AskValuesWhileArriving,
-    /// A learner lets the leader propose a long lag again, although another learner has it.
+    /// A learner that is far behind asks the leader to propose the missing slots again, although
+    /// another learner has them.
     ResolveLongLag,
-    /// An archiver does not notice that the bucket has lost objects.
+    /// An archiver does not notice that the storage bucket has lost objects.
     ListChainOnce,
-    /// An extract reports a bucket that does not respond as damaged.
+    /// Extracting a backup reports the archive as damaged when its storage bucket merely does not
+    /// respond.
     CallOutageDamage,
-    /// An extract chooses between two histories by itself.
+    /// Extracting a backup from an archive with two diverging histories picks one without asking
+    /// the operator.
     MixHistories,
-    /// After damage, an extract overlooks a chain that ends a little earlier.
+    /// If a backup chain is damaged, extracting a backup does not try another chain that ends a
+    /// little earlier.
     TryOneChain,
-    /// A use that is written late brings an expired login back.
+    /// A delayed request to extend a login revives the login after it has expired.
     ReviveLogin,
-    /// A node prolongs a login only in its own memory.
+    /// A node extends a login's lifetime only in its own memory, and not in the log.
     ProlongOnlyHere,
-    /// A learner prolongs logins before all learners can.
+    /// A learner extends the lifetime of logins before all learners support that.
     ProlongBeforeFormat,
-    /// A restored learner passes its backup on before it has stored the first epoch.
+    /// A restored learner sends the restored state to other learners before it has stored the first
+    /// epoch.
     ShareBackupEarly,
     /// A restored learner that has lost its segments treats its own cluster as a foreign cluster.
     DisownRestored,
@@ -534,25 +592,31 @@ bugs! {
     PromoteBehind,
     /// A change of the machines is confirmed before a quorum has joined the new epoch.
     AnswerRemoveAtSeal,
-    /// A leader responds to a call about the machines without confirming its table with a quorum.
+    /// A leader responds to a membership call without confirming with a quorum that its table of
+    /// machines is current.
     JoinFromOldTable,
     /// A new machine gets the number of a removed one.
     ReuseNumber,
     /// A machine that does not vote can lead.
     LeadWithoutVote,
-    /// Machines dial an entry that has not joined.
+    /// Machines connect to a newly added machine before it has joined.
     DialBeforeStart,
-    /// The leader sends the key to the address of a machine that has joined before.
+    /// The leader sends the nodes' shared key to the address of a machine that has already joined,
+    /// where a foreign process may now listen.
     KeyAfterStart,
-    /// The first table is made from the leader's file alone.
+    /// The first table of machines is built from the leader's configuration file, without the
+    /// agreement of a majority.
     TableFromOneFile,
-    /// A file that lags behind the table counts as an edit.
+    /// A configuration file that is older than the table of machines is treated as an edit of that
+    /// table.
     OldFileIsAnEdit,
-    /// One machine's file or flags change the table.
+    /// The configuration of a single machine changes the table of machines, without the agreement
+    /// of a majority.
     CopyMovesItself,
-    /// Machines leave an old address before the new one answers.
+    /// When a machine moves, the others stop using its old address before it responds at the new
+    /// address.
     MoveAtOnce,
-    /// A removed machine is let in when a new one has its node ids.
+    /// A removed machine is admitted again when a new machine has been given its node ids.
     AdmitByNodeId,
     /// No node sends the epoch to a machine that knows none of the current members.
     LeaveSleeperAlone,
@@ -564,112 +628,133 @@ bugs! {
     KeyForAnyTxn,
     /// A snapshot lacks the idempotency keys of transactions.
     ForgetReceipts,
-    /// A transaction whose conditions did not hold is not remembered.
+    /// The outcome of a transaction is not remembered under its idempotency key if its conditions
+    /// did not hold.
     ForgetElse,
     /// A transaction that the store refuses still appends its values.
     AppendWhenRefused,
-    /// The condition on the last index of the list always holds.
+    /// A transaction's condition on the last index of the list of values always holds.
     IgnoreLastIndex,
-    /// A stored entry does not say which branch of a transaction has appended.
+    /// A stored log entry does not record which branch of a transaction has appended its values.
     StoreWrongBranch,
     /// The values of transactions are not copied into value files and backups.
     DropTxnValues,
-    /// The values of transactions age the sessions, although the renewal responder cannot count
-    /// them.
+    /// Values that transactions append count towards the eviction of sessions, although the thread
+    /// that renews leases during a slow slot cannot count them.
     AgeByTxnValues,
-    /// A transaction with extras is applied before its format version is in force.
+    /// A transaction that appends values or has an idempotency key is applied before its format
+    /// version is active.
     ExtrasBeforeFormat,
-    /// A member that has data refuses to start because its list of initial members is too short.
+    /// A member that already has data refuses to start because its list of initial members names
+    /// only itself.
     ListOverData,
     /// A machine whose join was interrupted forms a cluster.
     ForgetJoining,
-    /// The directory of one member starts at the address of another.
+    /// A node starts with the data directory of one member at the address of another member.
     StartAtAnyAddress,
     /// A removed machine keeps serving its callers.
     ServeWhenRemoved,
-    /// An accidental second cluster keeps serving after a member of the first has reached it.
+    /// An accidentally formed second cluster keeps serving after a member of the original cluster
+    /// has contacted it.
     ServeSecondCluster,
-    /// The line of a former machine evicts the machine that has its address now.
+    /// An outdated configuration file that lists a removed machine evicts the machine that now has
+    /// the same address.
     OldLineEvicts,
-    /// The deletions of an edit are applied although another line of the edit is invalid.
+    /// An edit of the configuration file removes machines although another line of the same edit is
+    /// invalid.
     ApplyHalfAnEdit,
-    /// A list whose names have shifted moves the members.
+    /// When the names in a list of initial members have shifted by position, members are moved to
+    /// each other's addresses.
     MoveByShiftedName,
     /// A new machine does not learn the old address of a member that is about to move.
     HideOpenMove,
-    /// A tick gets a slot at once, so small writes never find the leader idle.
+    /// Each clock reading (tick) gets a slot of its own at once, so small writes never find the
+    /// leader idle.
     TickAtOnce,
-    /// The leader proposes all ticks that follow the same one.
+    /// The leader proposes every clock reading (tick) that names the same predecessor, although
+    /// only the first has an effect.
     KeepEveryTick,
-    /// Renewals wait behind the writes.
+    /// Lease renewals are queued behind the writes.
     RenewBehindWrites,
     /// Gateways and leaders keep 16 MiB in flight, however slow the links are.
     IgnoreThroughput,
-    /// A gateway sends a waiting write that can no longer finish in time.
+    /// A gateway sends a queued write that can no longer finish before its deadline.
     SendTooLate,
     /// Phase 1 is given up while slow disks write the promises.
     KeepShortPhase1,
-    /// Far from its quorum, a leader still sends one slot at a time, to one counting learner.
+    /// A leader with long round trips to its quorum still proposes one slot at a time, and has only
+    /// one learner count the votes.
     IgnoreDistance,
-    /// A near acceptor stays a spare while a far one gets each write at once.
+    /// The leader delays its requests to a nearby acceptor, while a distant acceptor gets each
+    /// write at once.
     WaitForFarAcceptor,
-    /// A round trip near the limit switches the leader's mode back and forth.
+    /// A round-trip time near the threshold makes the leader switch back and forth between its
+    /// modes for near and distant acceptors.
     FlapWithDistance,
-    /// Far from its quorum, a learner still runs one round of reads at a time.
+    /// A learner with long round trips to its quorum still runs only one quorum query for
+    /// linearizable reads at a time.
     ReadInTurn,
-    /// A quorum round also serves the reads that arrived after it began.
+    /// A query of the acceptors also serves the linearizable reads that arrived after the query
+    /// began.
     CountOlderRound,
-    /// A drill may write into the archive of the real cluster.
+    /// A cluster that was restored only as a rehearsal (a drill) may write into the backup archive
+    /// of the real cluster.
     ArchiveTheDrill,
-    /// A learner fetches a value that it has, while the votes are on their way.
+    /// A learner fetches a value that it already has, while the votes for it are still in transit.
     FetchOwnValue,
     /// A proposer stops waiting for replies that need a long round trip.
     ElectOnlyNearby,
-    /// A gateway that is full of writes refuses renewals too.
+    /// A gateway whose queue is full of writes refuses lease renewals too.
     CrowdOutRenewals,
-    /// A new leader goes on in the term of the old one.
+    /// A new leader keeps the term number that etcd's clients saw under the old leader.
     KeepTerm,
-    /// A snapshot lacks the term.
+    /// A snapshot omits the term number that etcd's clients see.
     ForgetTerm,
-    /// The response of a stale learner gets the term that another learner has announced.
+    /// A stale learner's response carries the term number that another learner has announced.
     BorrowTerm,
-    /// A restored cluster goes on with the term of its backup.
+    /// A restored cluster continues with the term number in its backup, and so repeats terms.
     RepeatTerms,
-    /// Calls of etcd's API fail as soon as their node is cut off.
+    /// Calls of etcd's API fail as soon as their node loses contact with the cluster, however
+    /// briefly.
     FailInShortBreak,
-    /// No number of revisions ends the history.
+    /// The limit on the number of revisions never compacts the history.
     KeepAllRevisions,
     /// Values lose the leader's timestamp when they move into a value file or a backup.
     DropStamp,
-    /// A value with a name is appended before its format version is in force.
+    /// A named value is appended before the format version that allows names is active.
     NameBeforeFormat,
-    /// A read of the list shows the name as a part of the JSON.
+    /// A read of the list of values returns a value's name as a part of the value's JSON.
     ShowNameAsValue,
-    /// A filtered read returns the events of other prefixes too.
+    /// A read that filters values by a name prefix also returns values with other names.
     MatchAnyName,
-    /// The refusal of a reused idempotency key does not tell the first outcome.
+    /// The error for a reused idempotency key does not report the outcome of the key's first use.
     HideFirstOutcome,
     /// A user gets a second token before all learners can store one.
     RotateBeforeFormat,
-    /// A node that lags can still write with a token that a rotation has ended.
+    /// A lagging node still accepts writes with a token that a token rotation has revoked.
     KeepOldToken,
-    /// While writes flow, a learner does not notice that its quorum has become far.
+    /// During a steady flow of writes, a learner does not notice that the round trips to its quorum
+    /// have become long.
     StayNearBesideWrites,
-    /// A proposer that has waited in vain for a disk asks again before the others can.
+    /// A proposer whose election timed out on a hanging disk begins the next election before other
+    /// proposers get a chance.
     HoldElectionAgain,
     /// A node looks for a relay while heartbeats are only queued behind long messages.
     DetourOnFullLink,
-    /// An archiver believes that a chain goes on after it has ended.
+    /// An archiver believes that a chain of incremental backups continues after it has ended.
     ForgetChainEnd,
     /// A learner writes nothing until its disk has space for its whole backlog.
     WriteBacklogAtOnce,
-    /// An archiver that stops relies on its last listing of the chain.
+    /// An archiver that stops relies on an old listing of the stored backups, instead of listing
+    /// them again.
     StopWithoutListing,
-    /// An archiver reports its chain as complete after checking only the first doubtful object.
+    /// An archiver reports its backup chain as complete after checking only the first of the
+    /// objects that may be missing.
     JudgeOneObject,
-    /// An archiver that stops does not notice that its last increment is not stored.
+    /// An archiver that stops does not notice that its last incremental backup is not stored.
     StopWhileBehind,
-    /// An archiver does not report the end of a chain if the bucket fails in the same round.
+    /// An archiver does not report that a backup chain has ended if the storage bucket fails at the
+    /// same time.
     HideChainEnd,
 }
 
@@ -695,6 +780,7 @@ mod enabled {
     use super::Bug;
 
     thread_local! {
+        /// The bug that is planted on this thread, if any.
         static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
@@ -717,8 +803,8 @@ mod enabled {
 #[cfg(planted)]
 pub use self::enabled::{plant, planted};
 
-/// The functions that version 0.4.0 exported, which take its frozen list of bugs. A normal build
-/// needs its own pair, because only there can they be `const`.
+/// The functions that version 0.4.0 exported, which take that version's frozen `Bug` enum. Each
+/// kind of build defines them separately, because they can be `const` only in a normal build.
 #[cfg(not(planted))]
 pub(super) mod released {
     use crate::types::released_bugs::Bug;

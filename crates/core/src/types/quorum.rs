@@ -11,7 +11,9 @@ use super::planted::{Bug, planted};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     acceptors: BTreeSet<AcceptorId>,
+    /// The number of replies needed in phase 1.
     phase1: usize,
+    /// The number of votes needed in phase 2.
     phase2: usize,
 }
 

@@ -48,9 +48,11 @@ pub struct Mirror {
     first_revision: Revision,
     /// The newest revision that this copy covers.
     revision: Revision,
+    /// The events of each revision in this copy, the oldest first.
     revisions: VecDeque<RevisionEvents>,
     /// The total size of the events in `revisions`.
     bytes: usize,
+    /// The limit for `bytes`. The oldest revisions are dropped to stay within it.
     bytes_max: usize,
 }
 
@@ -58,6 +60,7 @@ pub struct Mirror {
 #[derive(Debug)]
 struct RevisionEvents {
     revision: Revision,
+    /// The versions of keys that the revision wrote, including deletions.
     entries: Vec<Entry>,
     /// For each of the `entries`, the previous version of its key, if there is one.
     previous: Vec<Option<Entry>>,

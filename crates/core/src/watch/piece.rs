@@ -78,6 +78,7 @@ impl Outline {
 pub struct Assembler {
     /// The event whose values are still arriving.
     outline: Option<Outline>,
+    /// The bytes that have arrived so far of the values of the event in `outline`.
     received_value_bytes: Vec<u8>,
 }
 

@@ -35,9 +35,9 @@ pub struct Settings {
     /// A stream counts as stalled if its caller reads nothing for this long in the middle of a
     /// large revision.
     pub stall_timeout: Duration,
-    /// The most bytes of partly sent revisions that a learner keeps for one client node's stalled
-    /// streams, whose callers have stopped reading. The client node ends the stalled streams that
-    /// exceed this.
+    /// The limit on the memory that a learner holds for one client node's stalled streams, in
+    /// bytes. A stream is stalled if its caller stops reading in the middle of a large revision.
+    /// Above this limit, the client node ends stalled streams.
     pub held_bytes_max: u64,
     /// Computes the length of an event in a gRPC message. Such a message begins with its length, so
     /// the learner sends the total for a large revision in advance, in

@@ -22,8 +22,8 @@ pub(super) struct Credit {
     granted_bytes: u64,
     /// The bytes that are queued for the caller, and that it has not read yet.
     unread_bytes: u64,
-    /// Whether the learner has used up the bytes that it may send, since the stream last borrowed
-    /// more.
+    /// Whether the learner has run out of credit (the bytes that it may send) since the stream last
+    /// borrowed from the shared budget.
     has_hub_run_out: bool,
     /// Whether the learner has sent any event bytes since the last check for idleness.
     was_used_since_idle_check: bool,
@@ -35,6 +35,7 @@ impl Credit {
         self.borrowed_bytes
     }
 
+    /// Returns whether notices are queued that the caller has not read yet.
     pub(super) const fn has_unread(&self) -> bool {
         self.unread_bytes > 0
     }
@@ -51,10 +52,12 @@ impl Credit {
         self.has_hub_run_out = true;
     }
 
+    /// Records that `bytes` of notices were queued for the caller.
     pub(super) const fn on_enqueued(&mut self, bytes: u64) {
         self.unread_bytes += bytes;
     }
 
+    /// Records that the caller has read `bytes` of its queued notices.
     pub(super) const fn on_read(&mut self, bytes: u64) {
         self.unread_bytes = self.unread_bytes.saturating_sub(bytes);
     }

@@ -46,10 +46,12 @@ pub(super) struct Failover {
     /// When the current search for another learner began. `None` while the serving learner confirms
     /// in time that it is up to date.
     searching_since: Option<Instant>,
-    /// How many times the current search has tried all learners, up to a cap.
+    /// How many times the current search has gone through the whole list of learners, up to a cap.
+    /// Each time lengthens the wait for a learner's confirmation.
     passes_over_all_learners: u32,
     /// When the serving learner last confirmed that it is up to date.
     confirmed_at: Instant,
+    /// The id of the most recently opened connection to a learner. Ids are never reused.
     last_channel_id: ChannelId,
 }
 
@@ -91,6 +93,7 @@ impl Failover {
         self.searching_since.map(|since| now.since(since))
     }
 
+    /// Returns when to call `try_next_learner_if_due`.
     pub(super) const fn deadline(&self) -> Instant {
         self.next_attempt_at
     }

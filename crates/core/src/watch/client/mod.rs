@@ -58,9 +58,9 @@ pub enum Input {
     Read(StreamId, u64),
     /// The learners that can serve watches, in order of preference.
     Learners(Vec<LearnerId>),
-    /// A message has arrived.
+    /// A message from a learner has arrived on this connection (channel).
     Received(ChannelId, FromHub),
-    /// The channel is broken, or could not be opened.
+    /// The connection (channel) to a learner is broken, or could not be opened.
     Disconnected(ChannelId),
 }
 
@@ -89,8 +89,11 @@ pub enum Effect {
 /// The client stays connected to a learner only while it has streams.
 #[derive(Debug)]
 pub struct Client {
+    /// The limits and timeouts of watches.
     settings: Settings,
+    /// Chooses the learner that serves the watches, and replaces it when it fails.
     failover: Failover,
+    /// The open watch streams, one for each caller's connection.
     streams: BTreeMap<StreamId, Stream>,
     /// The serving learner has sent all events up to and including this revision, except to the
     /// watches that are catching up from the history.
@@ -182,9 +185,9 @@ impl Client {
         }
     }
 
-    /// Records that this node has returned `revision` to a caller. A watch that is requested
-    /// afterwards reports at least this revision when it is created or canceled. Its caller could
-    /// mistake a lower one for a restored store.
+    /// Records that this node has returned `revision` to a caller. Watches that are requested later
+    /// report at least this revision when they are created or canceled. A lower revision could make
+    /// their callers think that the store was restored from a backup.
     pub fn on_answer(&mut self, revision: Revision) {
         self.newest_revision = self.newest_revision.max(revision);
     }
@@ -265,6 +268,7 @@ impl Client {
         counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     }
 
+    /// Registers a watch that a caller has requested. A later flush sends it to the learner.
     fn on_create(&mut self, id: WatchId, watcher: Watcher) {
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
         stream.insert(id.number, watcher);
@@ -296,6 +300,7 @@ impl Client {
         }
     }
 
+    /// Forwards the callers' pending progress requests to the learner.
     fn send_progress_requests(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
         for id in mem::take(&mut self.streams_to_flush) {
             let stream = self.streams.get_mut(&id);
@@ -363,8 +368,8 @@ impl Client {
         self.watches_awaiting_creation.remove(&id);
         let Some(stream) = self.mark_stream_for_flush(id.stream) else { return };
         if stream.remove(id.number) {
-            // A pending progress request may be waiting for this watch's start revision, which no
-            // longer matters.
+            // A pending progress request may be waiting for the removed watch's start revision.
+            // Send the request again without that requirement.
             stream.ask_progress_again();
             stream.notify(now, revision, notice, out);
         }
@@ -387,7 +392,7 @@ impl Client {
         self.send_to_hub(ToHub::Close(id), out);
     }
 
-    /// Returns a stream, and marks it for the next flush.
+    /// Returns the stream `id`, and adds it to the streams that the next flush visits.
     fn mark_stream_for_flush(&mut self, id: StreamId) -> Option<&mut Stream> {
         let stream = self.streams.get_mut(&id)?;
         self.streams_to_flush.insert(id);

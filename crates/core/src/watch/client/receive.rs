@@ -13,6 +13,7 @@ use crate::types::{Instant, Revision};
 use crate::watch::{ChannelId, Charge, FromHub, Match, Piece, StreamId, WatchId};
 
 impl Client {
+    /// Handles a message that a learner has sent on `channel`.
     pub(super) fn receive(
         &mut self,
         now: Instant,
@@ -78,6 +79,7 @@ impl Client {
         }
     }
 
+    /// Handles the learner's report that it has created the watch `id` at `revision`.
     fn on_created(&mut self, now: Instant, id: WatchId, revision: Revision, out: &mut Vec<Effect>) {
         self.watches_awaiting_creation.remove(&id);
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
@@ -110,6 +112,7 @@ impl Client {
         }
     }
 
+    /// Records that the learner has used `bytes` of the amount that it may send on a stream.
     fn on_credit_consumed(&mut self, Charge { stream: id, bytes }: Charge) {
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.credit.on_credit_consumed(bytes, &self.settings);

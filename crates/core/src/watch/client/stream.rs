@@ -14,6 +14,7 @@ use crate::watch::{Piece, StreamId, WatchId};
 /// The client's state for one watch.
 #[derive(Debug)]
 pub(super) struct Watcher {
+    /// The keys and kinds of events to watch.
     pub(super) watch: Watch,
     /// The start revision that the caller requested, if any.
     pub(super) start_revision: Option<Revision>,
@@ -65,6 +66,7 @@ impl Watcher {
         self.next_revision = self.next_revision.max(Some(next));
     }
 
+    /// Returns when the watch is due for a `Notice::Quiet`, if it gets such notices.
     fn idle_notice_due_at(&self) -> Option<Instant> {
         self.idle_notice_interval.map(|quiet_interval| self.notified_at + quiet_interval)
     }
@@ -113,6 +115,7 @@ pub(super) struct Stream {
     pub(super) awaited_progress_revision: Revision,
     /// The highest revision in any notice to the caller.
     highest_notified_revision: Revision,
+    /// The large revision that is being passed to the caller in pieces, if any.
     partly_delivered: Option<PartlyDeliveredRevision>,
     /// When the caller last read, or last had nothing to read.
     last_read_at: Instant,
@@ -208,6 +211,7 @@ impl Stream {
         }
     }
 
+    /// Records that the caller has read `bytes` of its notices.
     pub(super) const fn on_read(&mut self, now: Instant, bytes: u64) {
         self.last_read_at = now;
         self.credit.on_read(bytes);
@@ -271,8 +275,9 @@ impl Stream {
         out: &mut Vec<Effect>,
     ) {
         let is_early = self.next_idle_notice_at.is_none_or(|at| now < at);
-        // No notice may come between the pieces of a large revision. And flow control does not
-        // count `Quiet` notices, so they would pile up for a caller that is not reading.
+        // Send no `Quiet` notice yet if none is due, or if a large revision is being delivered in
+        // pieces, which must be consecutive. Also send none while the caller has unread notices:
+        // flow control does not count `Quiet` notices, so they would pile up.
         if is_early || self.partly_delivered.is_some() || self.credit.has_unread() {
             return;
         }

@@ -111,7 +111,7 @@ impl Hub {
     }
 
     /// Sends the revisions from `from` up to `self.history_page_end` to the watches in `readers`.
-    /// Returns those that flow control allowed to receive all of them.
+    /// Returns the watches that received the whole page without being stopped by flow control.
     fn send_history_page(
         &mut self,
         store: &impl History,
@@ -141,6 +141,7 @@ impl Hub {
         readers
     }
 
+    /// Ends a watch because the revisions that it still needs have been compacted.
     fn end_watch_as_compacted(
         &mut self,
         key: WatchKey,

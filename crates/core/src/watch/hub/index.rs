@@ -18,13 +18,19 @@ pub(super) struct WatchIndex<T>(Option<Box<Node<T>>>);
 /// A node of the tree: one range with its watches, and the subtrees of lower and higher ranges.
 #[derive(Debug)]
 struct Node<T> {
+    /// The lower bound of the range, inclusive.
     first_key: Bytes,
+    /// The upper bound of the range.
     end: RangeEnd,
+    /// The watches that have exactly this range.
     watches: BTreeSet<T>,
+    /// The subtree of lower ranges.
     left: WatchIndex<T>,
+    /// The subtree of higher ranges.
     right: WatchIndex<T>,
     /// The highest end of any range in this node's subtree.
     subtree_max_end: RangeEnd,
+    /// The height of this node's subtree, for AVL balancing.
     height: u8,
 }
 
@@ -72,7 +78,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
         self.visit_candidate_ranges(key, &mut |node| node.end.includes(key))
     }
 
-    /// All watches.
+    /// Consumes the index, and returns all its watches.
     pub(super) fn into_watches(mut self) -> impl Iterator<Item = T> {
         std::iter::from_fn(move || self.take_lowest_node()).flat_map(|node| node.watches)
     }
@@ -207,6 +213,7 @@ impl<T: Copy + Ord> Node<T> {
 }
 
 impl RangeEnd {
+    /// Returns the upper bound of `keys`.
     fn of(keys: &KeyRange) -> Self {
         match keys {
             KeyRange::One(key) => Self::At { key: key.clone(), is_included: true },

@@ -62,10 +62,13 @@ pub enum Effect {
 /// The hub stores nothing durably. If it fails, the client nodes recreate their watches elsewhere.
 #[derive(Debug)]
 pub struct Hub {
+    /// The limits and timeouts of watches.
     settings: Settings,
     /// The watches that have caught up have been sent all their events through this revision.
     revision: Revision,
+    /// The connected client nodes, by the id of their connection (channel).
     channels: BTreeMap<ChannelId, Channel>,
+    /// The watch streams of all connected client nodes.
     streams: BTreeMap<StreamKey, Stream>,
     /// The watches that have caught up, and so receive each new revision as it is applied.
     caught_up_watches: WatchIndex<WatchKey>,
@@ -87,7 +90,8 @@ struct Channel {
     /// proof that the learner is up to date. A read that began before the node connected does not
     /// count.
     next_round_to_confirm: QuorumRound,
-    /// The last revision through which the client node was told that all events have been sent.
+    /// The revision last announced to the client node. The announcement means that all events
+    /// through this revision have been sent.
     announced_revision: Revision,
 }
 
@@ -196,6 +200,7 @@ impl Hub {
         (!self.channels.is_empty()).then_some(self.next_heartbeat_at)
     }
 
+    /// Handles a message that a client node has sent on `channel`.
     fn receive(&mut self, channel: ChannelId, message: ToHub, out: &mut Vec<Effect>) {
         let key = StreamKey { channel, id: message.stream() };
         self.streams_to_flush.insert(key);
@@ -232,6 +237,7 @@ impl Hub {
         }
     }
 
+    /// Forgets a client node's connection, and removes all its streams.
     fn on_disconnected(&mut self, channel: ChannelId) {
         self.channels.remove(&channel);
         let keys = self.streams.keys().copied().filter(|key| key.channel == channel);
@@ -240,8 +246,8 @@ impl Hub {
         }
     }
 
-    /// Sends a newly applied revision to the watches that have caught up. A watch that flow control
-    /// stops must catch up again later.
+    /// Sends a newly applied revision to the watches that have caught up. If flow control does not
+    /// allow sending it to a watch, that watch falls behind and later catches up from the history.
     fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
         assert!(changes.revision > self.revision, "the hub gets each revision once");
         self.skip_to_revision(changes.revision.previous(), out);
@@ -271,6 +277,7 @@ impl Hub {
         self.revision = revision;
     }
 
+    /// Makes all watches that had caught up read from the history again.
     fn mark_all_catching_up(&mut self, out: &mut Vec<Effect>) {
         for key in mem::take(&mut self.caught_up_watches).into_watches() {
             self.mark_catching_up(key, self.revision.next(), out);

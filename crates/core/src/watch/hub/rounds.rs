@@ -15,8 +15,11 @@ impl QuorumRound {
 /// Tracks the numbered linearizable reads (rounds) that confirm that the learner is up to date.
 #[derive(Debug, Default)]
 pub(super) struct QuorumRounds {
+    /// The highest read number that has been requested.
     highest_requested: QuorumRound,
+    /// The number of the read that began last. It is still running if it is above `last_completed`.
     last_begun: QuorumRound,
+    /// The number of the read that completed last.
     last_completed: QuorumRound,
 }
 

@@ -12,14 +12,18 @@ use crate::watch::{ChannelId, FromHub, Settings, StreamId, WatchId};
 /// Identifies a stream among those of all connected client nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StreamKey {
+    /// The connection to the client node that owns the stream.
     pub(super) channel: ChannelId,
+    /// The id that the client node has given the stream.
     pub(super) id: StreamId,
 }
 
 /// Identifies a watch among those of all connected client nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchKey {
+    /// The stream that the watch belongs to.
     pub(super) stream: StreamKey,
+    /// The number of the watch within its stream.
     pub(super) number: u64,
 }
 
@@ -36,6 +40,7 @@ impl StreamKey {
 }
 
 impl WatchKey {
+    /// Returns the id under which the client node knows this watch.
     pub(super) const fn id(self) -> WatchId {
         WatchId { stream: self.stream.id, number: self.number }
     }
@@ -44,7 +49,9 @@ impl WatchKey {
 /// A watch that a client node has requested, and that the learner has not created yet.
 #[derive(Debug)]
 pub(super) struct RequestedWatch {
+    /// The number of the watch within its stream.
     pub(super) number: u64,
+    /// The keys and kinds of events to watch.
     pub(super) watch: Watch,
     /// The first revision to watch. `None` starts after every acknowledged write.
     pub(super) from: Option<Revision>,
@@ -55,6 +62,7 @@ pub(super) struct RequestedWatch {
 /// A learner's state for one watch that it has created.
 #[derive(Debug)]
 pub(super) struct Watcher {
+    /// The keys and kinds of events to watch.
     pub(super) watch: Watch,
     /// The first revision that the watch still needs. This is advanced only while the watch is
     /// catching up.

@@ -12,8 +12,11 @@ use crate::watch::{Outline, Piece, Settings, length_as_u64};
 /// compaction cannot interrupt it.
 #[derive(Debug)]
 pub(super) struct Transfer {
+    /// The number of the receiving watch within its stream.
     watch_number: u64,
+    /// The keys and kinds of events that the receiving watch wants.
     watch: Watch,
+    /// The events of the revision. They may include events that the watch does not want.
     changes: Arc<Changes>,
     /// The position in `changes` of the next event that the watch wants.
     next_event_position: usize,
