@@ -43,12 +43,15 @@ pub fn encoded_len(event: &Event) -> usize {
 /// [`take`](Self::take) at any time to get the bytes to send.
 #[derive(Debug)]
 pub struct WatchWriter {
+    /// Whether the output is lines of JSON. Otherwise it is gRPC messages.
     is_json: bool,
     /// The encoded bytes that have not been taken yet.
     out: Vec<u8>,
     /// Whether the next event is the first of its message, and so needs no comma in JSON.
     is_first_event_in_message: bool,
+    /// The large revision that is being written in pieces, if any.
     partial_revision: Option<PartialRevision>,
+    /// The value whose remaining bytes are expected in the next pieces, if any.
     partial_value: Option<PartialValue>,
 }
 
@@ -66,6 +69,7 @@ struct PartialRevision {
 struct PartialValue {
     /// How many bytes of the value have not arrived yet.
     bytes_left: u64,
+    /// Encodes the value if the output is JSON.
     base64: Base64Writer,
     /// The key's previous version, with the length of its value, if that version must be written
     /// after this value.
@@ -238,6 +242,7 @@ impl WatchWriter {
         self.write_if_json(b"}");
     }
 
+    /// Writes the start of an event, up to its first `KeyValue`.
     fn start_event(&mut self, event: &Event, value_len: u64, previous_len: u64) {
         let is_deletion = event.entry.is_deletion();
         if self.is_json {
@@ -281,6 +286,7 @@ impl WatchWriter {
         }
     }
 
+    /// Closes the `KeyValue` that `start_entry` began, after its value has been written.
     fn finish_entry(&mut self, has_value: bool, base64: Base64Writer) {
         base64.finish(&mut self.out);
         self.write_if_json(if has_value { b"\"}" } else { b"}" });
@@ -307,6 +313,7 @@ impl WatchWriter {
         }
     }
 
+    /// Writes the next `bytes` of `partial_value`, and finishes the value if they are its last.
     fn continue_streamed_value(&mut self, bytes: &[u8]) {
         let Some(mut value) = self.partial_value.take() else { return };
         self.write_value_bytes(bytes, &mut value.base64);
@@ -318,6 +325,8 @@ impl WatchWriter {
         }
     }
 
+    /// Closes a value that arrived in pieces. Then begins the key's previous version if one must
+    /// follow, and otherwise closes the event.
     fn finish_streamed_value(
         &mut self,
         PartialValue { base64, previous_version_to_write: previous, .. }: PartialValue,
@@ -331,6 +340,7 @@ impl WatchWriter {
         self.finish_fragment();
     }
 
+    /// Writes the tag and the length of a length-delimited protobuf field.
     fn write_field_header(&mut self, tag: u32, length: u64) {
         encode_key(tag, WireType::LengthDelimited, &mut self.out);
         encode_varint(length, &mut self.out);

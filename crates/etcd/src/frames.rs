@@ -51,6 +51,7 @@ impl Frames {
 /// One gRPC message as it was received, possibly compressed with gzip.
 #[derive(Debug)]
 pub struct Packed {
+    /// The message without its frame header, still compressed if it was sent so.
     bytes: Bytes,
     /// The uncompressed length that the gzip trailer announces. `None` if the message is not
     /// compressed.

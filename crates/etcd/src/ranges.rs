@@ -180,7 +180,9 @@ fn value_if_requested(entry: &Entry, with_value: bool) -> &[u8] {
 
 /// The output buffers for one part of a range response, while it is being encoded.
 struct Chunks {
+    /// The complete chunks of output, in order.
     finished_chunks: Vec<Bytes>,
+    /// The chunk to which short fields are being appended.
     current_chunk: Vec<u8>,
 }
 

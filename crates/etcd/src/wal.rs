@@ -18,6 +18,7 @@ const SNAPSHOT_RECORD: u64 = 5;
 /// A member of the cluster, as it was specified to `etcdutl snapshot restore`.
 #[derive(Debug, Deserialize)]
 pub struct RestoredMember {
+    /// The member id that etcd has assigned.
     id: u64,
     pub name: String,
     #[serde(rename = "peerURLs")]
@@ -30,8 +31,10 @@ pub struct RestoredMember {
 /// One record of etcd's write-ahead log.
 #[derive(Message)]
 struct Record {
+    /// One of the `*_RECORD` constants.
     #[prost(uint64, tag = "1")]
     kind: u64,
+    /// The encoded protobuf message that the record holds.
     #[prost(bytes = "bytes", tag = "3")]
     data: Bytes,
 }

@@ -38,6 +38,7 @@ pub enum BoltError {
 #[derive(Debug)]
 pub struct Reader<R> {
     file: R,
+    /// The file's page size, in bytes.
     page_bytes: usize,
     /// The root page of the tree that lists the buckets.
     root_page_id: u64,
@@ -47,6 +48,7 @@ pub struct Reader<R> {
 
 /// The fields of a meta page.
 struct MetaPage {
+    /// The file's page size, in bytes.
     page_bytes: usize,
     /// The id of the root page of the tree that lists the buckets.
     root: u64,
@@ -151,6 +153,7 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<
 
 /// Reads the meta page at the offset `at`. Returns `None` if it is missing or invalid.
 fn read_meta_page_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<MetaPage>> {
+    /// The length of the part of a meta page that its checksum covers.
     const CHECKSUMMED_META_BYTES: usize = 56;
     let page = read_at(
         file,
@@ -234,6 +237,7 @@ impl BoltPage {
 /// An iterator over the key-value pairs of a bucket, in the order of their keys.
 #[derive(Debug)]
 pub struct Pairs<'a, R> {
+    /// The database from which the bucket's pages are read.
     database: &'a mut Reader<R>,
     /// The path from the root to the current page: each page with the index of its next element.
     path_from_root: Vec<(BoltPage, usize)>,

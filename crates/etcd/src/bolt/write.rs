@@ -28,6 +28,7 @@ pub struct Database<I> {
     leading_pages: VecDeque<Vec<u8>>,
     /// The writers of the large buckets whose pages follow.
     trees: VecDeque<TreeWriter<I>>,
+    /// The total number of pages in the file.
     page_count: u64,
 }
 
@@ -95,6 +96,7 @@ impl<I: Iterator<Item = Pair>> Iterator for Database<I> {
 /// Writes the pages of a bucket.
 #[derive(Debug)]
 struct TreeWriter<I> {
+    /// The bucket's key-value pairs that have not been added to the tree yet.
     pairs: I,
     /// For each level, starting at the leaves, the elements that are not written to a page yet.
     pending_elements_by_level: Vec<Vec<Element>>,
@@ -192,9 +194,11 @@ impl<I: Iterator<Item = Pair>> Iterator for TreeWriter<I> {
 #[derive(Debug)]
 struct Element {
     key: Bytes,
+    /// The value, bucket or child page that `key` maps to.
     content: ElementContent,
 }
 
+/// What the key of a page's element maps to.
 #[derive(Debug)]
 enum ElementContent {
     Value(Bytes),
@@ -209,6 +213,8 @@ impl Element {
         Self { key, content: ElementContent::Value(value) }
     }
 
+    /// Creates the element that lists the bucket `name`, with its `root` page id or its inline
+    /// `page`.
     fn bucket(name: &'static str, root: u64, page: &[u8]) -> Self {
         // The root id is followed by the bucket's sequence counter, which stays 0.
         let bucket = [&root.to_le_bytes(), &[0; 8][..], page].concat();

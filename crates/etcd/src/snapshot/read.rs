@@ -80,6 +80,7 @@ impl From<io::Error> for SavedError {
 /// reads their values from the file on demand.
 #[derive(Debug)]
 pub struct Saved<R> {
+    /// The bbolt database in the snapshot file.
     database: Reader<R>,
     /// For each existing key, the database key (revision and sequence number) of its newest
     /// version.

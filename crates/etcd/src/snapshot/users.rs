@@ -10,6 +10,7 @@ use super::SavedError;
 use crate::auth::{Permission, StoredRole, StoredUser, UserOptions};
 use crate::bolt::{Pair, Reader};
 
+/// The bucket with etcd's authentication settings.
 const AUTH_BUCKET: &str = "auth";
 const USERS_BUCKET: &str = "authUsers";
 const ROLES_BUCKET: &str = "authRoles";
@@ -73,6 +74,7 @@ pub(super) fn encode_user_buckets(table: &Table) -> [(&'static str, Vec<Pair>); 
     ]
 }
 
+/// Returns the way in which a user from a snapshot authenticates.
 fn credential_of(stored: &StoredUser) -> Credential {
     if let Ok(hash) = (*stored.token).try_into() {
         Credential::Token(hash)

@@ -23,6 +23,7 @@ const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_remove
 /// An iterator over the chunks of a snapshot file of etcd, in order.
 #[derive(Debug)]
 pub struct Snapshot {
+    /// Yields the pages of the bbolt database, which precede the checksum.
     database: Database<BucketPairs>,
     /// The running checksum of the chunks so far. It becomes the last chunk.
     running_checksum: Option<Sha256>,
