@@ -47,6 +47,7 @@ pub struct Duplex {
 pub struct FrameReader {
     stream: ReadHalf<Stream>,
     codec: LengthDelimitedCodec,
+    /// The received bytes that have not been returned as frames yet.
     buffer: BytesMut,
 }
 
@@ -57,6 +58,7 @@ pub struct FrameWriter {
     /// This node's current certificates, which decide whether the peer's certificate is still
     /// trusted.
     tls: Tls,
+    /// The peer's TLS details, or `None` if the connection is not encrypted.
     peer_tls: Option<Secured>,
 }
 

@@ -55,6 +55,7 @@ const PATHS_OPEN_TO_DUPLICATES: [&str; 4] = ["/view-logs", "/health", "/metrics"
 /// all of them see it once it is set.
 #[derive(Debug, Clone)]
 pub struct ClusterId {
+    /// The cluster's name.
     name: HeaderValue,
     /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
@@ -156,9 +157,9 @@ impl ClusterId {
         self.epoch.read().as_ref().map(|(digest, _)| *digest)
     }
 
-    /// Returns a copy of this identity that does not report calls from other clusters with the same
-    /// name: such calls do not affect `was_called_by_same_name_cluster` of the original. Use the
-    /// copy for a port that other nodes do not call.
+    /// Returns a copy of this identity for a port that other nodes do not call. The copy does not
+    /// record calls from another cluster with the same name, so such calls do not affect
+    /// `was_called_by_same_name_cluster` of the original.
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_same_name_clusters(self) -> Self {
@@ -290,6 +291,7 @@ fn truncate_name(name: &str) -> String {
 /// served.
 #[derive(Debug)]
 pub struct OfCluster<S> {
+    /// The cluster that callers must belong to, if they name one.
     cluster: ClusterId,
     service: Arc<S>,
 }

@@ -34,6 +34,7 @@ pub enum Text {
 /// the last chunk.
 #[derive(Debug)]
 pub struct Splitter {
+    /// The maximum length of a line, in bytes.
     bytes_max: usize,
     /// The part of the current line that has arrived so far; empty if the line is too long.
     partial_line: BytesMut,

@@ -58,6 +58,7 @@ pub struct Admission {
     pub is_unchecked: bool,
     /// The requirement of the route, kept to check the admission again later.
     pub(super) needs: Needs,
+    /// The credentials of the request, kept to check the admission again later.
     pub(super) credentials: Credentials,
 }
 

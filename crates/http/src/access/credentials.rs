@@ -42,6 +42,7 @@ pub(super) struct Credentials {
     /// For a login token, the unique id (generation) of its user. The id is stored here so that a
     /// stream can continue after the login has expired.
     pub(super) login_user_id: Option<u64>,
+    /// The caller's client certificate, if it has presented one.
     pub(super) certificate: Option<Arc<Certificate>>,
     /// The port at which the request arrived, if that port has access rules of its own.
     pub(super) port: Option<SeparatePort>,

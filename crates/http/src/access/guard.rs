@@ -81,8 +81,8 @@ impl Guard {
     /// the permission, or if the call must be encrypted.
     pub fn authorize<B>(&self, needs: Needs, request: &Request<B>) -> Result<Admission, Denial> {
         let secured = request.extensions().get::<Secured>();
-        // A connection that was opened before TLS became required still gets its last request
-        // served, unless that request is reserved for nodes.
+        // If a plain connection was opened before TLS became required, its last request is still
+        // served. Requests that only nodes may make are the exception.
         let predates_tls =
             || needs != Needs::Node && request.extensions().get::<OpenedPlain>().is_some();
         let port = request.extensions().get();
@@ -262,9 +262,9 @@ impl Guard {
             return Ok(identity);
         }
         let users = self.users_in_force();
-        // With a user table, requests that are reserved for nodes need a node's credentials even
+        // With a user table, requests that only nodes may make need a node's credentials even
         // before `auth enable`. Otherwise anyone could read the users' hashes, or open a connection
-        // as a node and keep it until the users are enabled.
+        // as a node and keep it open after `auth enable`.
         let must_be_node = has_users && needs == Needs::Node;
         if !self.is_on() && users.is_none() && !must_be_node {
             return Ok(Identity::Anybody);

@@ -189,6 +189,7 @@ pub enum SecretsError {
 pub struct NodeKeys {
     /// The `Authorization` header with the first key.
     presented_key_header: HeaderValue,
+    /// The hashes of all keys, in the order of the key file.
     accepted_key_hashes: Vec<Hash>,
 }
 
@@ -252,7 +253,9 @@ fn bearer_header(secret: &str) -> Option<HeaderValue> {
 /// Clones share the credential.
 #[derive(Debug, Clone, Default)]
 pub struct Bearer {
+    /// The value of the `Authorization` header, or `None` to send no credential.
     authorization_header: Arc<RwLock<Option<HeaderValue>>>,
+    /// Whether requests also carry the `CHECKS_USERS` header.
     sends_checks_users_header: bool,
 }
 

@@ -62,7 +62,8 @@ pub(super) struct Account {
 /// The part of an [`Account`] that only a user of the user table has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UserPermissions {
-    /// Sent with the user's requests. It changes whenever the user may have lost a permission.
+    /// A number that is sent with the user's requests, and changes whenever the user may have lost
+    /// a permission. Learners refuse requests with an outdated number.
     pub(super) pass: Pass,
     /// The user's permissions that are not restricted to key ranges.
     pub(super) permissions_on_all_keys: Vec<Permission>,
@@ -71,7 +72,9 @@ pub(super) struct UserPermissions {
 /// The parsed token file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tokens {
+    /// The callers that have a token, each with the hash of that token.
     by_token: Vec<(Hash, Account)>,
+    /// The callers that have a client certificate, by its common name.
     by_common_name: BTreeMap<String, Account>,
     /// For each caller's name, a hash of its normalized entry, which is used to detect changes.
     entry_hashes: BTreeMap<String, Hash>,

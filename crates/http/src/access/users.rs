@@ -22,6 +22,7 @@ pub const LOGIN_PREFIX: &str = "paxosd-login.";
 pub struct Users {
     /// This node's copy of the user table.
     replica: Replica,
+    /// Finds the users of `replica` by token, certificate name or id.
     index: Arc<UserIndex>,
     /// The login tokens that this node has looked up at a learner. The cache is kept when the user
     /// table is updated.

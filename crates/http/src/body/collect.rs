@@ -14,6 +14,7 @@ use crate::http2::unread_bytes_max;
 /// How a body waits when its memory budget is exhausted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemoryWaitPolicy {
+    /// How long the body may wait for memory.
     pub(super) timeout: Duration,
     /// A second budget, for the bytes that arrive while the body waits for memory. `None` if the
     /// kernel buffers those bytes, as with HTTP/1.1.

@@ -21,11 +21,13 @@ pub struct Interrupter(Arc<Mutex<InterruptibleState>>);
 /// A body that an [`Interrupter`] can end.
 #[derive(Debug)]
 pub(super) struct Interruptible {
+    /// The original body, or its ending once interrupted. Shared with the `Interrupter`.
     state: Arc<Mutex<InterruptibleState>>,
     /// Cancels the token that `Body::interrupter` has returned, when this body is dropped.
     _reader_gone: DropGuard,
 }
 
+/// Whether an interruptible body is still running, or has been ended.
 #[derive(Debug)]
 enum InterruptibleState {
     /// The original body, and the waker of the task that waits for its next frame.

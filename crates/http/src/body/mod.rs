@@ -45,6 +45,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Body(Kind);
 
+/// Where the bytes of a `Body` come from.
 #[derive(Debug)]
 enum Kind {
     Full(Full<Bytes>),

@@ -26,6 +26,7 @@ pub struct MemoryBudget {
     /// released permit lowers `used` and then reads this flag. So at least one of the two sees the
     /// other's change, and no wake-up is lost.
     has_waiters: AtomicBool,
+    /// The tasks that wait for a permit.
     queue: Mutex<WaiterQueue>,
 }
 
@@ -46,6 +47,7 @@ struct WaiterQueue {
     /// The key that the next waiter gets in `waiters`. Keys increase, so they give the order of
     /// arrival.
     next_ticket: u64,
+    /// The waiters by ticket number, and so in order of arrival.
     waiters: BTreeMap<u64, Waiter>,
 }
 
@@ -63,6 +65,7 @@ struct WaiterGuard<'a> {
     budget: &'a MemoryBudget,
     /// The waiter's key in the queue. `None` once a permit has taken over the bytes.
     ticket: Option<u64>,
+    /// The number of bytes that the waiter has requested.
     bytes: usize,
 }
 
@@ -251,6 +254,7 @@ pub fn hold(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
     Bytes::from_owner(BytesWithPermit { bytes, _permit: permit })
 }
 
+/// Bytes together with the permit that reserves their memory, so that both are dropped together.
 struct BytesWithPermit<T> {
     bytes: Bytes,
     _permit: T,

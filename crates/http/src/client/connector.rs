@@ -27,7 +27,9 @@ pub(super) type Alias = Arc<dyn Fn(&Address) -> Option<Address> + Send + Sync>;
 /// Opens connections, with TLS if there are certificates.
 #[derive(Clone)]
 pub(super) struct Connector {
+    /// The current certificates of this process, if it uses TLS.
     pub(super) tls: Tls,
+    /// Maps a node's address to the address that is dialled instead, if there is one.
     pub(super) alias: Alias,
     /// The timeout for the TCP connection. With TLS, connecting and the handshake together get
     /// twice this time. The DNS lookup has no timeout.

@@ -37,7 +37,7 @@ pub enum ClientError {
     TooLarge {
         /// The called node.
         to: Address,
-        /// The limit.
+        /// The maximum length of a response, in bytes.
         bytes_max: usize,
     },
     /// The host and the path do not form a URI. The request was not sent.

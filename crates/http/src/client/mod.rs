@@ -62,7 +62,9 @@ pub struct ClientLimits {
 /// An HTTP client for calls to other nodes. Clones share their connection pool.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
+    /// hyper's client, which pools the connections.
     pool: Client<Connector, OutgoingBody>,
+    /// The current certificates of this process, if it uses TLS.
     tls: Tls,
     /// The maximum length of a response that is read into memory, in bytes.
     answer_bytes_max: usize,
@@ -76,6 +78,7 @@ pub struct HttpClient {
     /// The connections whose node has already confirmed its cluster in the reply to a gossip
     /// request.
     checked_connections: Arc<ClusterCheckedConnections>,
+    /// Finds the port and path at which to call a node that shares a port with other nodes.
     shared_ports: SharedPorts,
 }
 

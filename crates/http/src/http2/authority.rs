@@ -62,6 +62,7 @@ const CHARS_BY_HUFFMAN_CODE_LENGTH: [&[u8]; 15] = [
 /// Wraps the socket of an HTTP/2 connection, and replaces each malformed authority that it reads.
 #[derive(Debug)]
 pub(super) struct AuthorityRepair<T> {
+    /// The wrapped socket.
     io: T,
     /// Bytes that were read from the socket but not yet passed on to `h2`. This is at most one
     /// frame plus the bytes of one read.
@@ -69,6 +70,7 @@ pub(super) struct AuthorityRepair<T> {
     /// How many of the next bytes may be passed on to `h2` without inspection. Some of them may not
     /// have arrived yet.
     bytes_cleared_to_pass: usize,
+    /// Whether this client's requests need the repair, as far as is known yet.
     client_kind: ClientKind,
 }
 

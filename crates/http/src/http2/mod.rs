@@ -139,8 +139,8 @@ pub(super) struct Http2Connection {
 
 impl Http2Connection {
     /// Serves the connection until it closes. A connection above the port's connection limit is
-    /// closed after its first response, unless it gets a reserved slot. `is_high_latency` selects
-    /// the larger flow-control window.
+    /// closed after its first response, unless its caller qualifies for one of the connections that
+    /// the port keeps in reserve. `is_high_latency` selects the larger flow-control window.
     pub(super) async fn serve(
         self,
         stream: Stream,

@@ -29,6 +29,7 @@ pub struct MayWait;
 #[derive(Debug, Clone, Default)]
 pub(super) struct UnreadChunks(Arc<Mutex<Slab<UnreadChunk>>>);
 
+/// A chunk of a response that was handed to the connection, and that the caller has not read yet.
 #[derive(Debug)]
 struct UnreadChunk {
     /// When the chunk was handed to the connection.
@@ -63,6 +64,7 @@ impl UnreadChunks {
 /// caller can receive it.
 #[derive(Debug)]
 pub(super) struct ChunkedBody {
+    /// The response body that is being split.
     body: BusyBody,
     /// Set if the caller may leave this response unread for any length of time.
     may_wait: Option<MayWait>,
@@ -71,6 +73,7 @@ pub(super) struct ChunkedBody {
     /// The key in `unread_chunks` of the chunk that was handed out last. It is cleared when the
     /// connection polls again.
     latest_chunk_key: Option<usize>,
+    /// The unread chunks of all responses on this connection.
     unread_chunks: UnreadChunks,
 }
 

@@ -58,9 +58,11 @@ pub(super) enum DownReason {
 /// A connection with its queue of frames. Only one thread writes at a time: either the link's task,
 /// or a sender that calls [`Connection::push_and_write_now`] to avoid waiting for that task.
 pub(super) struct Connection {
+    /// The connection's socket, to which several threads may write in turn.
     socket: LinkSocket,
     /// The maximum number of frames that may be queued.
     frames_max: usize,
+    /// The frames that wait to be written.
     queue: Mutex<SendQueue>,
     /// Wakes the link's task when frames are queued and no thread is writing.
     pub(super) wake_writer_task: Notify,
@@ -77,6 +79,7 @@ struct SendQueue {
     permit: OwnedPermit,
     /// The number of frames that a writer has taken, or `None` if no thread is writing.
     frames_being_written: Option<usize>,
+    /// Whether new frames are refused.
     is_closed: bool,
 }
 

@@ -111,9 +111,12 @@ pub enum Unwelcome {
 #[derive(Debug, Clone)]
 pub struct DuplicateDetector(Arc<DetectorState>);
 
+/// The state that all clones of a `DuplicateDetector` share.
 #[derive(Debug)]
 struct DetectorState {
+    /// The id of this node.
     me: NodeId,
+    /// The random number that this process drew at its start.
     incarnation: Incarnation,
     /// The nodes that the configuration lists.
     listed: Listed,
@@ -125,6 +128,7 @@ struct DetectorState {
 /// The known processes of each node id.
 #[derive(Debug, Default)]
 struct ProcessTable {
+    /// For each node id, the real process and the other processes that claim the id.
     nodes: BTreeMap<NodeId, ProcessesOfNode>,
     /// When another node last refused this process as a duplicate.
     self_refused_as_duplicate_at: Option<Instant>,
@@ -149,7 +153,9 @@ struct OtherProcess {
     address: Option<Address>,
     /// The IP address that the process connects from.
     from: Option<IpAddr>,
+    /// When the process first called this node.
     first_call_at: Instant,
+    /// When the process last called this node.
     last_call_at: Instant,
     /// When the process was confirmed as a duplicate, or `None` while that is still unclear. It is
     /// confirmed when the real node responds to a request that was sent after `first_call_at`.

@@ -114,12 +114,17 @@ pub struct InboundConfig {
 /// The inbound links of a node. Each peer has at most one link: a newer link replaces the older
 /// one.
 pub struct InboundLinks<D> {
+    /// This node's identity, the nodes that may connect, and the frame size limit.
     config: InboundConfig,
     /// Detects second processes that use the id of an existing node.
     duplicates: DuplicateDetector,
+    /// Handles the frames that arrive on the links.
     frame_receiver: D,
+    /// Reports links that go up or down.
     events: mpsc::Sender<LinkEvent>,
+    /// Cancelled to close all links.
     shutdown: CancellationToken,
+    /// Tracks the tasks that read the links.
     tracker: TaskTracker,
     next_link_id: AtomicU64,
     /// The current link of each peer. The lock is never held across an `await`.
@@ -141,6 +146,7 @@ enum FrameSource {
 /// The registration of a link as the current link of its peer.
 #[derive(Clone)]
 struct LinkRegistration {
+    /// The id of the registered link.
     link: LinkId,
     /// Cancelled when a newer link replaces this link.
     replaced: CancellationToken,

@@ -69,8 +69,11 @@ pub const PATH: &str = "/peer";
 /// The value of the `Upgrade` header for a link.
 const UPGRADE_PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd/1");
 
+/// The header with the sender's node id.
 const NODE_HEADER: HeaderName = HeaderName::from_static("paxos-node");
+/// The header with the sender's role.
 const ROLE_HEADER: HeaderName = HeaderName::from_static("paxos-role");
+/// The header with the sender's incarnation, a random number that changes with each start.
 const INCARNATION_HEADER: HeaderName = HeaderName::from_static("paxos-incarnation");
 /// The header with the version of the message encoding.
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
@@ -140,17 +143,21 @@ pub struct Listed {
     /// Returns the nodes that the configuration lists, each with the name that its certificate must
     /// have.
     look_up_listed_nodes: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
+    /// Finds the port and path at which to dial a node that shares a port with other nodes.
     shared_ports: SharedPorts,
     /// The nodes that may currently take part in the cluster.
     admitted: watch::Receiver<Admitted>,
-    /// The number of this node's machine, as a header value, and this node's copy of the table of
-    /// member machines. The table is used to refuse callers from removed machines.
+    /// Two things for refusing calls from removed machines: this node's machine number, which it
+    /// sends as a header, and its copy of the table of member machines, against which it checks the
+    /// numbers of callers.
     machine_number_and_table: Option<(HeaderValue, watch::Receiver<Option<LocalMemberTable>>)>,
     /// The trunks of this process: connections that several links share. If this is `None`, each
     /// link has its own connection.
     trunks: Option<Arc<Trunks>>,
-    /// The current access rules. They authorize links that open inside a shared connection, because
-    /// such links bypass the HTTP routes and their checks.
+    /// Yields the node's current `Guard`, which authenticates and authorizes requests; it is
+    /// replaced when the access settings change. A peer can open a link inside an existing shared
+    /// connection, without a new HTTP request. The HTTP server never sees such a link, so the link
+    /// code must check it with this guard. `None` refuses all such links.
     guards: Option<watch::Receiver<Arc<Guard>>>,
 }
 
@@ -177,8 +184,8 @@ impl Listed {
     }
 
     /// Makes links to the same address share one connection from `trunks`, if the peer supports
-    /// that. `guards` supplies the access rules that authorize links which open inside such a
-    /// connection.
+    /// that. A link that opens inside a shared connection bypasses the HTTP server's access check,
+    /// so it is checked with the current `Guard` from `guards` instead.
     #[doc(hidden)]
     #[must_use]
     pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
@@ -281,7 +288,7 @@ pub enum LinkEvent {
         role: Role,
         /// The node's incarnation, which changes with each start.
         incarnation: Incarnation,
-        /// The connection.
+        /// The id of the link, which its `InboundDown` event repeats.
         link: LinkId,
     },
     /// A link from a peer is down, and no more frames arrive over it. This event precedes the
@@ -289,7 +296,7 @@ pub enum LinkEvent {
     InboundDown {
         /// The peer that had opened the link.
         node: NodeId,
-        /// The connection.
+        /// The id of the link, as in its `InboundUp` event.
         link: LinkId,
     },
 }

@@ -27,8 +27,11 @@ use crate::poll_on_wake::PollOnWake;
 pub(super) struct Dialler {
     /// The peer to dial.
     pub(super) node: NodeId,
+    /// The settings that all outbound links of this node share.
     pub(super) config: Arc<LinksConfig>,
+    /// Reports when the link goes up or down.
     pub(super) events: mpsc::Sender<LinkEvent>,
+    /// The peer's current address, which can change while the task runs.
     pub(super) address: watch::Receiver<Address>,
     /// Publishes the open link to the threads that send frames.
     pub(super) current_transport: CurrentTransport,
@@ -38,8 +41,9 @@ pub(super) struct Dialler {
     pub(super) budget: Arc<MemoryBudget>,
     /// The number of this node's open links to peers that cannot read the newest format version.
     pub(super) old_format_peer_count: Arc<AtomicUsize>,
-    /// Detects second processes that use the id of an existing node.
+    /// Detects duplicate processes, which use the id of an existing node.
     pub(super) duplicates: DuplicateDetector,
+    /// Cancelled to close the link and end the task.
     pub(super) stop: CancellationToken,
     /// Randomizes the pauses between dials.
     pub(super) rng: ChaCha8Rng,
