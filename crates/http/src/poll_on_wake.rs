@@ -26,7 +26,9 @@ pub struct PollOnWake<F> {
 /// The waker of the inner future. It records the wake-up and forwards it to the task.
 #[derive(Debug)]
 struct WakeFlag {
+    /// Whether the inner future has woken the task since that future was last polled.
     is_woken: AtomicBool,
+    /// The waker of the enclosing task, to which each wake-up is forwarded.
     task: Waker,
 }
 

@@ -52,19 +52,24 @@ struct ProblemDocument {
     /// Always `false`. It matches the `ok` field of successful responses, which is `true`.
     ok: bool,
     r#type: String,
+    /// A summary that is the same for every problem of this type.
     title: &'static str,
     #[serde(serialize_with = "serialize_status_as_number")]
     status: StatusCode,
+    /// A sentence that describes this particular failure.
     detail: String,
     /// A short text that programs may compare.
     error: String,
     /// Whether the request was applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<&'static str>,
+    /// The current leader. The field is omitted if the error is not about leadership.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<Leader>,
+    /// How many replies a quorum needed, and which nodes did not reply.
     #[serde(skip_serializing_if = "Option::is_none")]
     quorum: Option<QuorumState>,
+    /// Tells the caller how to fix the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -42,6 +42,7 @@ pub static RESOLVER: Resolver = Resolver::with_lookup(system_lookup);
 /// A caching DNS resolver, which shares each lookup among concurrent callers.
 #[derive(Debug)]
 pub struct Resolver {
+    /// The cached result and the lookup state of each host name.
     names: Mutex<BTreeMap<String, watch::Sender<NameState>>>,
     /// The blocking function that performs a lookup. Tests replace it.
     look_up: fn(&str) -> LookupResult,
@@ -51,7 +52,9 @@ type LookupResult = Result<Vec<SocketAddr>, LookupFailure>;
 
 #[derive(Debug, Default)]
 struct LookupFailure {
+    /// The error message.
     text: String,
+    /// Whether the name definitely does not exist, as opposed to a temporary failure.
     is_no_such_name: bool,
 }
 
@@ -193,10 +196,12 @@ impl NameState {
         self.last_lookup_ended_at.is_some_and(|ended_at| ended_at.elapsed() < span)
     }
 
+    /// Returns whether a lookup of this name is running, or has ended less than `span` ago.
     fn was_looked_up_within(&self, span: Duration) -> bool {
         self.lookup_running_since.is_some() || self.has_lookup_ended_within(span)
     }
 
+    /// Returns whether the running lookup, or one that has ended recently, has taken too long.
     fn is_slow(&self) -> bool {
         self.current_lookup_duration() > SLOW_LOOKUP_THRESHOLD
             || self.last_lookup_duration > SLOW_LOOKUP_THRESHOLD

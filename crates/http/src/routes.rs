@@ -20,6 +20,7 @@ pub struct Router<T> {
 #[derive(Debug, Clone)]
 struct PathEndpoints<T> {
     endpoints: Vec<(Method, T)>,
+    /// The `Allow` header for a 405 response, which lists the methods of `endpoints`.
     allow_header: HeaderValue,
 }
 
@@ -28,6 +29,7 @@ struct PathEndpoints<T> {
 pub struct RouteMatch<'router, 'path, T> {
     /// The endpoint.
     pub endpoint: &'router T,
+    /// The values that the path has for the `{name}` parameters of the pattern.
     params: Params<'router, 'path>,
 }
 

@@ -182,7 +182,9 @@ impl Reader {
 #[derive(Debug)]
 pub(super) struct EventStream {
     events: mpsc::Receiver<Event>,
+    /// The timer for the comments that keep an idle connection open.
     heartbeat: Interval,
+    /// Completes when the server shuts down, which ends the stream.
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A semaphore with one permit, which each chunk holds until the socket has taken it. So at
     /// most one chunk is in memory at a time.

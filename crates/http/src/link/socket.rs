@@ -13,6 +13,7 @@ use crate::stream::Stream;
 /// A TCP connection, and its TLS session if it is encrypted.
 pub(super) struct LinkSocket {
     tcp: TcpStream,
+    /// The TLS session, or `None` if the connection is not encrypted.
     tls: Option<Mutex<ClientConnection>>,
 }
 

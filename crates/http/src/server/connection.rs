@@ -60,9 +60,11 @@ const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// An accepted connection, and what it needs from its server.
 pub(super) struct Connection {
     pub(super) service: Arc<dyn AnyService>,
+    /// The port's limits at the time when the connection was accepted.
     pub(super) limits: ServerLimits,
     pub(super) shutdown: CancellationToken,
     pub(super) tracker: TaskTracker,
+    /// Tracks to which caller the connection is charged within the port's connection limit.
     pub(super) quota: Arc<ConnectionQuota>,
 }
 
@@ -130,8 +132,9 @@ impl Connection {
             if let Some(from) = from.filter(|_| is_peer_upgrade(&request)) {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
-            // If the connection must close, this request is still served, because the caller could
-            // not know about the close. The response announces it.
+            // The connection must close if the caller's certificate is no longer valid, or if TLS
+            // has become required. This request is still served, because the caller could not know
+            // that. The response announces the close.
             let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
             let busy = activity.mark_busy();
             let shutdown = &shutdown;

@@ -58,7 +58,8 @@ pub(super) async fn detect_protocol_and_handshake(
                     if first_bytes == PREFACE || !PREFACE.starts_with(first_bytes) {
                         break first_bytes;
                     }
-                    // The bytes so far could begin `POST` as well as the preface of HTTP/2.
+                    // The bytes so far could begin either `POST` or the HTTP/2 preface (`PRI`), so
+                    // wait for more.
                     if started_at.elapsed() > timeout {
                         return None;
                     }

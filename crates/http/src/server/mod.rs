@@ -44,8 +44,8 @@ use super::body::Body;
 use super::tls::Tls;
 
 /// How many connections one port keeps open above its connection limit, in order to send them
-/// a 503. Two kinds are served instead: a node's request for a link, and a caller that gets one of
-/// the reserved connection slots.
+/// a 503. Such a connection is served normally instead if it is another node's request for a link,
+/// or if its caller gets one of the extra connection slots that a full port reserves.
 pub const REFUSALS_MAX: usize = 32;
 
 /// How often idle connections are closed to get below the connection limit, while no new connection
@@ -230,12 +230,13 @@ fn is_per_connection_error(error: &io::Error) -> bool {
 struct ExcessConnections(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
 
 impl ExcessConnections {
-    /// Adds a connection. If there are too many, aborts the oldest, so that silent callers cannot
-    /// keep other nodes out. Waits until the aborted connection is closed, so that the limit always
-    /// holds. A connection that has meanwhile received one of the reserved connection slots is not
-    /// aborted.
+    /// Adds a connection that was accepted above the port's limit. If there are too many such
+    /// connections, aborts the oldest, so that callers who send nothing cannot keep other nodes
+    /// out. Waits until the aborted connection is closed, so that the limit always holds. A
+    /// connection that has meanwhile received one of the reserved connection slots is not aborted.
     async fn add(&mut self, task: JoinHandle<()>, quota: Weak<ConnectionQuota>) {
-        // This gives the connection time to respond before newer ones push it out.
+        // Yield, so that the new connection's task can respond before newer connections cause it to
+        // be aborted.
         yield_now().await;
         self.0.retain(|(task, _)| !task.is_finished());
         self.0.push_back((task, quota));

@@ -68,7 +68,9 @@ impl fmt::Display for QuotaOwner {
 /// caller it is charged.
 #[derive(Debug)]
 pub(crate) struct ConnectionQuota {
+    /// The connection's place within the port's connection limit, or `None` if it has none.
     slot: Mutex<Option<ConnectionSlot>>,
+    /// Whether the connection is busy, idle, or evicted to make space for another caller.
     pub(crate) activity: Arc<ConnectionActivity>,
     /// The port's connection slots, if they are shared fairly among callers. In that case the
     /// service reports each caller through a [`Claim`].
@@ -79,9 +81,9 @@ pub(crate) struct ConnectionQuota {
     caller_address: Option<IpAddr>,
 }
 
-/// A request extension through which the service tells the server who the connection's caller is,
-/// so that the connection counts against that caller's quota. It is present while the connection is
-/// above the port's limit, or is not charged to any caller yet.
+/// A request extension through which the service reports who the caller is. The server then charges
+/// the connection to that caller's quota of connections. A request has this extension if its
+/// connection is above the port's limit, or is not charged to any caller yet.
 #[derive(Debug, Clone)]
 pub struct Claim(Weak<ConnectionQuota>);
 
@@ -109,6 +111,7 @@ impl ConnectionQuota {
         })
     }
 
+    /// Returns whether the connection holds one of the port's limited connection slots.
     pub(crate) fn has_slot(&self) -> bool {
         self.slot.lock().is_some()
     }

@@ -42,6 +42,7 @@ pub const RESERVED_CONNECTIONS: usize = 64;
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionSlots(Arc<Mutex<SlotTable>>);
 
+/// The connections of one port that count against its connection limit.
 #[derive(Debug, Default)]
 struct SlotTable {
     /// The number that identifies the next connection slot to be taken.
@@ -55,9 +56,12 @@ struct SlotTable {
 /// A permit for one connection to be served. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
+    /// The port's connection slots, to which this slot returns when it is dropped.
     slots: ConnectionSlots,
     slot_number: u64,
+    /// Whether the connection is busy, idle, or evicted to make space for another caller.
     activity: Arc<ConnectionActivity>,
+    /// The caller to which the connection is charged, or `None` until the caller is known.
     quota_owner: Option<QuotaOwner>,
 }
 
@@ -69,6 +73,7 @@ pub(crate) struct ConnectionActivity {
     eviction: Notify,
 }
 
+/// How active a connection is, which decides whether it may be closed for another caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ActivityState {
     /// The number of requests without a complete response. A write that is blocked on the caller
@@ -111,6 +116,7 @@ impl ConnectionSlots {
         })
     }
 
+    /// Takes a connection slot if `is_allowed` returns `true` for the slots currently in use.
     fn take_if_allowed(
         &self,
         activity: Arc<ConnectionActivity>,
@@ -167,8 +173,8 @@ impl ConnectionSlots {
         let excess = (staying.len() + free_target).saturating_sub(connections_max);
         let mut idle: Vec<_> = staying.iter().filter(|(state, _)| state.busy_count == 0).collect();
         idle.sort_by_key(|(state, _)| state.last_active_at);
-        // Of the connections that have never sent a request, only the newest `free_target` get the
-        // grace period. The older ones can be evicted immediately.
+        // A new connection gets a grace period to send its first request. Grant that only to the
+        // newest `free_target` such connections. The older silent ones can be evicted immediately.
         let silent = idle.iter().filter(|(state, _)| !state.has_sent_request).count();
         let mut old_silent_count = silent.saturating_sub(free_target);
         idle.retain(|(state, _)| {
@@ -303,6 +309,7 @@ impl ConnectionActivity {
 }
 
 impl ActivityState {
+    /// Records that the caller is active now, which cancels a pending eviction of its connection.
     fn record_activity(&mut self) {
         self.last_active_at = Instant::now();
         self.is_evicted = false;
@@ -321,6 +328,7 @@ impl Drop for BusyGuard {
 #[derive(Debug)]
 pub(crate) struct BusyBody {
     body: Body,
+    /// Protects the connection from eviction while this body exists.
     _busy: BusyGuard,
 }
 

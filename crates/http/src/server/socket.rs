@@ -22,6 +22,7 @@ const COALESCED_WRITE_BYTES_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct ServedSocket {
     io: TokioIo<Stream>,
+    /// Whether the connection is busy, idle, or evicted to make space for another caller.
     activity: Arc<ConnectionActivity>,
     /// Keeps the connection busy while a write is blocked on the caller. The rest of a long
     /// response may still be buffered at that time.

@@ -84,8 +84,9 @@ impl AllowedPeers {
 #[derive(Debug, Clone)]
 pub struct Issuers {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// A digest of the CAs' certificates. Its lowest bit is 0 and the digest is never 0, so that a
-    /// certificate can cache it together with a result bit in one atomic.
+    /// A digest of the CAs' certificates. A `Certificate` caches its last verification in one
+    /// atomic, as this digest with the result in the lowest bit. So the digest's lowest bit is 0,
+    /// and the digest is never 0.
     digest: u64,
 }
 
@@ -145,9 +146,9 @@ impl Certificate {
 
     /// Returns whether the certificate identifies a node.
     ///
-    /// It does if it has the name and the hosts of one of the `listed` nodes. It also does if it
-    /// has `localhost`, 127.0.0.1 and any further name, because the name and host of a node outside
-    /// the configuration are unknown (ADR 0039).
+    /// A node that the configuration lists is identified by its name and its hosts in `listed`. The
+    /// name and host of any other node are unknown. So a certificate also qualifies if it has
+    /// `localhost`, 127.0.0.1 and any further name (ADR 0039).
     #[must_use]
     pub fn has_names_of_a_node(&self, listed: &[ListedNode]) -> bool {
         let belongs_to = |node: &ListedNode| {
@@ -157,8 +158,8 @@ impl Certificate {
     }
 
     /// Returns the certificate's DNS names that consist of a role and a number, such as
-    /// `acceptor3`. The nodes of a machine have such names. Returns none unless the certificate
-    /// could belong to a node.
+    /// `acceptor3`. A machine that runs several roles names its nodes in this way. Returns no names
+    /// unless the certificate could belong to a node.
     pub(crate) fn machine_node_names(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str).filter(|name| {
             let role = name.trim_end_matches(|character: char| character.is_ascii_digit());

@@ -35,6 +35,7 @@ pub enum Outdated {
 /// A handle to the current certificates of a process, if it has any. Clones see the same updates.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
+    /// The current certificates, or `None` without TLS. Open connections watch this for changes.
     certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
     /// An address and a host name. When this process connects to the address, it verifies the
     /// peer's certificate against the host name instead.

@@ -26,7 +26,7 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// The maximum length of a chain. The limit also ends the search if two CAs have signed each other.
 const CHAIN_LENGTH_MAX: usize = 8;
 
-/// The position of a certificate in its chain.
+/// Which certificate of a chain is meant: the node's own, an intermediate, or the CA.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Position {
@@ -180,8 +180,8 @@ pub(super) fn issuer_path<'a, 'c>(
     let Some((mut last, rest)) = chain.split_first() else { return Vec::new() };
     let mut issuer_path = vec![(last, Position::Own)];
     while issuer_path.len() < CHAIN_LENGTH_MAX && !has_signed(last, last) {
-        // A CA may be renewed with its old key. In that case, use the certificate that expires
-        // last.
+        // If a CA was renewed with its old key, several certificates match as the issuer. Use the
+        // one that expires last.
         let issuer_in = |file: &mut dyn Iterator<Item = &'a X509Certificate<'c>>| {
             file.filter(|candidate| has_signed(candidate, last))
                 .max_by_key(|candidate| candidate.validity().not_after)

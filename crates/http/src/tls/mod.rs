@@ -129,13 +129,15 @@ const WARNINGS_PER_INTERVAL_MAX: usize = 16;
 pub struct Certificates {
     /// The recent warnings about refused connections, each with the time when it was logged.
     recent_warnings: Mutex<BTreeMap<String, Instant>>,
+    /// The contents of the PEM files from which the TLS configurations were built.
     pem: Pem,
     client_config: Arc<ClientConfig>,
     /// This process's own certificate and server configuration. `None` if the process has no
     /// certificate.
     own_identity: Option<NodeTls>,
-    /// A URI scheme that encodes the mode and the trusted CAs. The client's pool keys connections
-    /// by scheme, so it does not reuse those that were opened under other settings.
+    /// A made-up URI scheme that encodes the TLS mode and the trusted CAs. The HTTP client pools
+    /// its connections by scheme, so it never reuses a connection that was opened under other TLS
+    /// settings.
     pool_key_scheme: Scheme,
     /// Whether these certificates belong to a separate port for callers.
     is_for_callers_port: bool,
@@ -355,7 +357,8 @@ impl Certificates {
         Ok(Secured { certificate: Some(self.mark_issuing_ca(presented)) })
     }
 
-    /// Returns the URI scheme under which the client pools connections that use these certificates.
+    /// Returns the made-up URI scheme that keeps the HTTP client from reusing pooled connections
+    /// that were opened under other TLS settings.
     pub(super) const fn scheme(&self) -> &Scheme {
         &self.pool_key_scheme
     }
@@ -473,6 +476,8 @@ impl Certificates {
         }
     }
 
+    /// Performs the client side of the TLS handshake. The server's certificate must be valid for
+    /// `name`.
     async fn connect(&self, stream: TcpStream, name: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connecting =

@@ -39,7 +39,7 @@ use crate::tls::Tls;
 /// The configuration of outbound links.
 #[derive(Debug, Clone)]
 pub struct LinksConfig {
-    /// This node.
+    /// The identity that this node announces to its peers.
     pub me: Identity,
     /// The credential that this node presents to its peers.
     pub bearer: Bearer,
@@ -59,7 +59,7 @@ pub struct LinksConfig {
     pub retry_min: Duration,
     /// The longest pause before a peer is dialled again. Pauses double until they reach this limit.
     pub retry_max: Duration,
-    /// The seed for the random part of the pauses.
+    /// The random seed for the jitter of the pauses between two attempts to dial a peer.
     pub seed: u64,
 }
 
@@ -92,15 +92,18 @@ pub enum SendError {
 /// frame is lost if the link breaks.
 pub struct Links {
     config: Arc<LinksConfig>,
+    /// Receives a report whenever a link to a peer comes up or goes down.
     events: mpsc::Sender<LinkEvent>,
     tracker: TaskTracker,
+    /// Cancelling this token stops all dialler tasks, and closes their links.
     stop: CancellationToken,
+    /// Cancels `stop` when this value is dropped.
     _stop_on_drop: DropGuard,
     /// The dialler task of each peer. The lock is never held across an `await`.
     peers: RwLock<BTreeMap<NodeId, DiallerHandle>>,
     /// The budget for the queued frames of all peers together.
     budget: Arc<MemoryBudget>,
-    /// The number of open links to binaries that cannot read the newest format version.
+    /// The number of open links to peers whose release cannot read the newest format version.
     old_format_peer_count: Arc<AtomicUsize>,
     /// Detects second processes that use the id of an existing node.
     duplicates: DuplicateDetector,
@@ -108,7 +111,9 @@ pub struct Links {
 
 /// The handle to the dialler task of one peer.
 struct DiallerHandle {
+    /// Tells the dialler task at which address to reach the peer.
     address: watch::Sender<Address>,
+    /// The transport over which frames are sent to the peer. Empty while the link is down.
     current_transport: CurrentTransport,
     /// Notified when the peer has opened a link to this node.
     inbound_link_opened: Arc<Notify>,
@@ -160,8 +165,9 @@ impl Links {
     }
 
     /// Sets the address of `node`, and keeps a link to it from now on. If the node is being
-    /// dialled, dialling restarts with the new address. A link to the old address stays open until
-    /// another process calls with the id of `node`. Must run inside a tokio runtime.
+    /// dialled, dialling restarts with the new address. An open link to the old address is kept
+    /// until a different process connects to this node under the id of `node`. Must run inside a
+    /// tokio runtime.
     pub fn set_address(&self, node: NodeId, address: Address) {
         let mut peers = self.peers.write();
         if let Some(peer) = peers.get(&node) {
@@ -292,14 +298,15 @@ impl Links {
         &self.duplicates
     }
 
-    /// Returns whether there is a link to a binary that cannot read the newest format version.
+    /// Returns whether any linked peer runs an older release that cannot read the newest format
+    /// version.
     #[must_use]
     pub fn has_old_peers(&self) -> bool {
         self.old_format_peer_count.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns whether there is a link to paxosd 0.2.0 or older. Those releases have no trunks, so
-    /// each link to them needs its own connection.
+    /// Returns whether any linked peer runs paxosd 0.2.0 or older. Those releases cannot carry
+    /// several links over one connection (a trunk), so each link to them needs its own connection.
     #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read();

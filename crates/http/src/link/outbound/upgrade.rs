@@ -48,11 +48,11 @@ pub(in crate::link) enum DialError {
     Timeout(Duration),
     #[error("it refuses the link: {status} {detail}")]
     Refused { status: StatusCode, detail: String },
-    /// The peer refuses this process as a duplicate of the real node.
+    /// The peer refuses this process, because another process already uses the same node id.
     #[error("it refuses the link: {detail}")]
     Duplicate { detail: String, is_real_node_running: bool },
-    /// This process is a duplicate of another node, and the peer is too old to detect that. So no
-    /// link is opened.
+    /// This process uses the same node id as another process, and the peer is too old to detect
+    /// such a duplicate. So no link is opened.
     #[error("another process runs as this node, and this peer is too old to tell the two apart")]
     DuplicateWithOldPeer,
     #[error("its answer does not identify it: {0}")]
@@ -141,8 +141,8 @@ pub(super) fn link_headers(
 
 /// Asks the process at `address` for its identity, without opening a link.
 ///
-/// The query is a link request in HTTP/1.0, which has no upgrades. So an older release responds
-/// too, and keeps its existing link.
+/// The query is an ordinary request for a link, but sent as HTTP/1.0, which cannot upgrade a
+/// connection. So even an older release responds with its identity, and keeps its existing link.
 pub(super) async fn query_identity(
     node: NodeId,
     address: &Address,

@@ -10,6 +10,7 @@ use paxosd_core::types::locks::Mutex;
 /// The handshake header that makes a connection a trunk, which several links share. The dialler
 /// sends it as an offer, and the listener repeats it to accept.
 const TRUNK_HEADER: HeaderName = HeaderName::from_static("paxos-trunk");
+/// The value of `TRUNK_HEADER`: the version of the protocol by which links share a connection.
 const TRUNK_VERSION: HeaderValue = HeaderValue::from_static("1");
 
 /// The handshake header that negotiates keep-alives and checksums. The dialler lists what it

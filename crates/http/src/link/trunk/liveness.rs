@@ -19,7 +19,9 @@ const SILENT_PERIODS_MAX: u32 = 5;
 /// keep-alive period.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
+    /// Whether any data has arrived in the current keep-alive period.
     has_read_in_period: AtomicBool,
+    /// Whether any data was sent in the current keep-alive period.
     has_written_in_period: AtomicBool,
 }
 

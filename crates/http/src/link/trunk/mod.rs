@@ -59,8 +59,8 @@ type SharedDialState = Arc<tokio::sync::Mutex<DialState>>;
 pub(super) struct DialState {
     /// The shared connection that the dial has opened, while any link still uses it.
     pub(super) trunk: Weak<Trunk>,
-    /// Whether the peer runs an older release, which cannot share a connection among links. Links
-    /// to it need not wait for each other's dials.
+    /// Whether the peer runs an older release, which cannot share a connection among links. If so,
+    /// each link dials at once, instead of waiting for another link's connection.
     pub(super) is_older_release: bool,
 }
 
@@ -72,6 +72,8 @@ type LongFrameProgress = Mutex<Option<(Instant, Instant)>>;
 /// process use the same registry.
 #[derive(Debug)]
 pub struct Trunks {
+    /// For each address, the result of the last dial, through which links find a connection to
+    /// share.
     dial_states: Mutex<BTreeMap<Address, SharedDialState>>,
     /// For each node of this process, the handler for its new inbound links. An entry is empty
     /// until that node has started.

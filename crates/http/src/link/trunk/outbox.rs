@@ -37,6 +37,7 @@ pub(super) struct Outbox {
     links_with_queued_frames: VecDeque<u32>,
     /// Encoded control records and heartbeats, which are sent before all queued frames.
     urgent_records: BytesMut,
+    /// The long frame that is currently being sent in pieces, if any.
     long_frame: Option<LongFrame>,
     /// The payloads that were sent recently, which later frames refer to instead of repeating them.
     payload_cache: PayloadCache,
@@ -60,8 +61,11 @@ struct LinkQueue {
 /// A long frame that is being sent in pieces. A connection has at most one at a time.
 #[derive(Debug)]
 struct LongFrame {
+    /// The id of the link that sends the frame.
     link: u32,
+    /// The complete frame. Its payload is cached once the last piece has been sent.
     frame: Parts,
+    /// The rest of the frame, which has not been sent yet.
     unsent_bytes: Bytes,
 }
 

@@ -32,8 +32,8 @@ use crate::tls::Secured;
 /// reserved.
 const READ_BUFFER_FREE_BYTES_MIN: usize = 16 << 10;
 
-/// The size of a read between two pieces of a long frame. The read is small, so that most of the
-/// next piece can be read directly into the frame.
+/// How many bytes are read into the connection's buffer after one piece of a long frame. The amount
+/// is small, so that most of the next piece can be read directly into the frame, without a copy.
 const READ_BYTES_BETWEEN_PIECES: usize = 4 << 10;
 
 /// Once this many frames are queued for a link, further short frames are copied, so that they do
@@ -101,7 +101,9 @@ struct NotifyingMutex<T> {
 struct RecordsToDialler {
     /// Whether the records get checksums.
     checks: Checks,
+    /// The encoded records. Adding one wakes the task that writes them.
     records: NotifyingMutex<BytesMut>,
+    /// Records recent reads and writes, to send keep-alives and to detect a silent peer.
     liveness: Liveness,
 }
 
@@ -111,18 +113,24 @@ struct ReceivedFrames {
     frames: Vec<Parts>,
     /// The bytes of the link's flow-control window that `frames` use.
     window_cost: usize,
+    /// Whether the link has been closed, so that no more frames will arrive.
     has_ended: bool,
 }
 
 /// Reads the records of a shared connection, and distributes the frames among its links.
 struct TrunkReceiver {
-    /// The process's registry, in which the called node of a new link is looked up.
+    /// The process-wide registry of shared connections. It supplies the handler of the node to
+    /// which a new link is addressed.
     trunks: Arc<Trunks>,
+    /// The TLS details, address and port of the connection, by which new links are authorized.
     caller: ConnectionInfo,
+    /// Reassembles frames from the incoming records.
     assembler: FrameAssembler,
+    /// The queue of received frames for each open link, by link id.
     links: BTreeMap<u32, Arc<NotifyingMutex<ReceivedFrames>>>,
     /// The control records to send back to the dialling end.
     replies: Arc<RecordsToDialler>,
+    /// Publishes the progress of a long frame that is arriving in pieces.
     long_frame_progress: Arc<LongFrameProgress>,
     /// The maximum total `window_cost`, in bytes, of the frames queued for a link. It allows for a
     /// full window, one frame of the maximum size, and a margin. A peer that exceeds this is
@@ -188,10 +196,12 @@ pub(in crate::link) fn spawn_trunk_receiver(
 }
 
 impl RecordsToDialler {
+    /// Queues a control record for the dialling end.
     fn send(&self, kind: u8, link: u32, body: &[u8]) {
         self.records.modify_and_notify(|out| self.checks.put_record(out, kind, link, &[body]));
     }
 
+    /// Writes the queued records to `stream` as they appear, until a write fails.
     async fn write(&self, mut stream: WriteHalf<Stream>) -> io::Result<()> {
         loop {
             self.records.changed.notified().await;
@@ -204,6 +214,7 @@ impl RecordsToDialler {
 }
 
 impl TrunkReceiver {
+    /// Reads and handles records until the connection ends. `buffer` has the bytes already read.
     async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
         // When the current long frame began to arrive, if there is one.
         let mut began = None;

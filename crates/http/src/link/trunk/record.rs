@@ -20,6 +20,7 @@ use super::checks::{Checks, count_damaged_record};
 const RECORD_HEAD_BYTES: usize = 9;
 /// The size of the optional checksums in a record's head: a parity byte and a CRC-32C.
 const CHECKSUM_BYTES: usize = 5;
+/// The maximum length of a record's body. A longer frame is split into several records.
 pub(super) const RECORD_BODY_BYTES_MAX: usize = 128 << 10;
 
 /// The shortest frame payload that both ends cache. A cached payload is not sent again: a REPEAT
@@ -61,6 +62,7 @@ pub(super) mod kind {
 /// One unit on a shared connection: a control message, a frame, or a piece of a long frame.
 #[derive(Debug)]
 pub(super) struct Record {
+    /// The type of the record: one of the constants in the module `kind`.
     pub(super) kind: u8,
     /// The id of the link that the record belongs to.
     pub(super) link: u32,
@@ -70,11 +72,13 @@ pub(super) struct Record {
 /// The fields of a record that precede its body.
 #[derive(Debug, Clone, Copy)]
 struct RecordHead {
+    /// The type of the record: one of the constants in the module `kind`.
     kind: u8,
     /// The id of the link that the record belongs to.
     link: u32,
     /// The length of the body, in bytes.
     length: usize,
+    /// The record's CRC-32C, or `None` if the connection uses no checksums.
     checksum: Option<u32>,
 }
 
@@ -134,6 +138,7 @@ impl Checks {
         Ok(Some(RecordHead { kind, link, length, checksum: head.try_get_u32_le().ok() }))
     }
 
+    /// Returns the size of a record's head, including the checksums if the connection uses them.
     fn head_bytes(self) -> usize {
         RECORD_HEAD_BYTES + if self == Self::All { CHECKSUM_BYTES } else { 0 }
     }
@@ -172,6 +177,8 @@ pub(super) struct PayloadCache {
 }
 
 impl PayloadCache {
+    /// Caches the payload of `frame` unless it is short, and evicts the oldest payloads to make
+    /// space.
     pub(super) fn add(&mut self, frame: &Parts) {
         let (_, payload) = frame.split();
         if payload.len() < CACHED_PAYLOAD_BYTES_MIN {
@@ -203,6 +210,7 @@ impl PayloadCache {
 #[derive(Debug)]
 pub(super) struct FrameAssembler {
     frame_bytes_max: usize,
+    /// Recently received payloads, to which the sender may refer instead of sending them again.
     payload_cache: PayloadCache,
     /// The bytes of the current long frame so far, and the frame's total length.
     long_frame: Option<(Vec<u8>, usize)>,

@@ -44,23 +44,31 @@ pub(in crate::link) struct Trunk {
     state: Mutex<TrunkState>,
     /// Wakes the connection's task when there is something to write.
     wake_writer_task: Notify,
+    /// Records recent reads and writes, to send keep-alives and to detect a silent peer.
     liveness: Liveness,
-    /// The identity of the node that responded to the upgrade. It also stands for the other nodes
-    /// of that process, which have the same incarnation and format version.
+    /// The identity of the node that accepted this connection. The other nodes of the peer's
+    /// process have the same format version and incarnation, the random number that identifies one
+    /// start of a process.
     pub(in crate::link) peer: Identity,
+    /// The peer's TLS details, or `None` if the connection is not encrypted.
     pub(in crate::link) secured: Option<Secured>,
 }
 
+/// The mutable state of a connection that several links share.
 struct TrunkState {
+    /// The frames that each link has queued for sending.
     outbox: Outbox,
     /// Encoded records that the socket has not taken yet. `None` while a thread is writing them,
     /// which keeps other threads from writing.
     unwritten_records: Option<Chain<BytesMut, Bytes>>,
+    /// The links that share this connection, by link id.
     links: BTreeMap<u32, LinkState>,
     next_link_id: u32,
 }
 
+/// What the dialling end knows about one link of a shared connection.
 struct LinkState {
+    /// Publishes whether the link is requested, open or closed.
     status: watch::Sender<Status>,
     /// Since when the link's flow-control window has been found full. Cleared whenever the receiver
     /// frees some of the window.
@@ -161,6 +169,8 @@ impl Trunk {
         }
     }
 
+    /// Adds a link to this connection, and requests it from the peer with the handshake `headers`.
+    /// `headers` is `None` for the first link, which the HTTP upgrade has already opened.
     fn add_link(
         self: &Arc<Self>,
         state: &mut TrunkState,
@@ -175,6 +185,8 @@ impl Trunk {
         LinkSender { trunk: self.clone(), link, status }
     }
 
+    /// Reads, writes and sends keep-alives until the connection ends, and then closes all its
+    /// links.
     async fn run(self: Arc<Self>, checks: Checks) {
         let silence = self.liveness.until_silent(checks, || {
             self.state.lock().outbox.queue_keep_alive();
@@ -197,6 +209,7 @@ impl Trunk {
         );
     }
 
+    /// Writes queued records whenever the socket can take them, until the connection closes.
     async fn write(&self) -> io::Result<()> {
         while self.is_open() {
             match self.try_write() {
@@ -278,6 +291,8 @@ fn limit_kernel_unsent_bytes(socket: &TcpStream, bytes: usize) -> io::Result<()>
 }
 
 impl TrunkState {
+    /// Handles a control record from the listening end, such as the acceptance or closure of a
+    /// link.
     fn on_record(&mut self, Record { kind, link, mut body }: Record) -> io::Result<()> {
         let Some(link_state) = self.links.get_mut(&link) else { return Ok(()) };
         match kind {
@@ -294,6 +309,7 @@ impl TrunkState {
         Ok(())
     }
 
+    /// Removes `link` and its queued frames, and publishes its final `status`.
     fn end_link(&mut self, link: u32, status: Status) {
         self.outbox.close(link);
         if let Some(link) = self.links.remove(&link) {
