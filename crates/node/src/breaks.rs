@@ -20,6 +20,7 @@ pub enum Break {
 }
 
 impl Break {
+    /// Classifies how long `gateway` has been cut off from the leader.
     pub(crate) fn of(gateway: &Gateway) -> Self {
         match (gateway.is_cut_off(), gateway.is_break_long()) {
             (false, _) => Self::None,

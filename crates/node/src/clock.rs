@@ -13,6 +13,7 @@ const YEAR_NANOS: u64 = 365 * 24 * 3600 * 1_000_000_000;
 /// A monotonic clock that starts with the process, and the wall clock for times that people read.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
+    /// The moment at which this clock read 0.
     start: std::time::Instant,
 }
 

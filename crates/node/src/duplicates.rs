@@ -19,6 +19,7 @@ const LOG_TARGET: &str = "paxosd_node::twins";
 
 /// Rejects gossip from duplicates: second processes that use the id of an existing node.
 pub(super) struct DuplicateGuard {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
     /// The nodes whose duplicates have been logged already.
     logged_duplicates: BTreeSet<NodeId>,
@@ -50,8 +51,8 @@ impl DuplicateGuard {
             Some(incarnation) => {
                 twins.admit(Claimant { node, incarnation, address, from: None }).is_ok()
             }
-            // Older binaries do not identify their process. A message without node records is
-            // always accepted, because it changes nothing.
+            // Older releases do not say which process sent the message. Always accept such a
+            // message if it has no node records, because it then changes nothing.
             None => message.nodes.is_empty() || twins.admits_unknown(node, address.as_ref()),
         };
         if is_admitted { Ok(()) } else { Err(Refusal::Twin(node)) }

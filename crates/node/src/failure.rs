@@ -46,6 +46,7 @@ impl Failure {
 /// Held by tasks and threads that the node cannot run without; see [`Failure::on_panic`].
 #[derive(Debug)]
 pub struct PanicGuard {
+    /// Makes the process exit if this guard is dropped during a panic.
     failure: Failure,
     task_name: &'static str,
 }

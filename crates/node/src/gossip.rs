@@ -73,8 +73,11 @@ const RESTART_COUNTING_WINDOW: Duration = Duration::from_secs(60);
 /// The gossip state before its task starts. It is created first, so that the links have addresses
 /// from the beginning.
 pub struct Prepared {
+    /// The state machine of the gossip protocol.
     gossip: Gossip,
+    /// The requests to the gossip task from the rest of the node.
     inbox: mpsc::Receiver<Call>,
+    /// A sender for `inbox`, through which finished gossip exchanges report their results.
     inbox_sender: mpsc::Sender<Call>,
     /// Publishes the id, role and address of each known peer.
     directory: watch::Sender<Directory>,
@@ -256,10 +259,13 @@ async fn role_gossip_entries(roles: &Roles) -> Vec<(&'static str, String)> {
     facts
 }
 
+/// The state of the task that gossips with other nodes, to track their addresses and liveness.
 struct Task {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
     /// The gossip state machine and its channels.
     state: Prepared,
+    /// The effects that the gossip state machine has produced, and that are not carried out yet.
     pending_effects: Vec<Effect>,
     /// The peers' requests that wait for an `Effect::Reply`.
     pending_replies: BTreeMap<Ticket, oneshot::Sender<Result<GossipReply, Refusal>>>,
@@ -314,6 +320,8 @@ impl Task {
         }
     }
 
+    /// Handles a request to the gossip task. `next_ticket` numbers the peers' requests that await a
+    /// reply.
     fn on_call(&mut self, call: Call, next_ticket: &mut u64) {
         let now = self.shared.clock.now();
         match call {
@@ -407,9 +415,9 @@ impl Task {
     fn start_exchange(&self, to: Address, request: GossipMessage) {
         let twins = self.shared.links.twins();
         if twins.is_twin_itself() {
-            // This process is a duplicate of another node, and a node with an older binary would
-            // mistake its gossip for that of the real node. So send nothing. Gossip treats that as
-            // an exchange that timed out.
+            // This process uses the same node id as another process. An older peer cannot detect
+            // that, and would mistake this gossip for that of the real node. So send nothing.
+            // Gossip treats that as an exchange that timed out.
             return;
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
@@ -512,6 +520,8 @@ impl Task {
         self.shared.ring.note("epoch", None, text);
     }
 
+    /// Returns the address that this node really dials for `address`. The two differ if the node
+    /// there shares a port with the other nodes of its machine.
     fn dialled_address(&self, address: &Address) -> paxosd_http::Address {
         self.shared.called_at(address.host.as_str(), address.port.get())
     }

@@ -38,6 +38,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 128;
 #[derive(Debug)]
 pub struct Messages<T> {
     messages: std::vec::IntoIter<Received<T>>,
+    /// Charges the messages to the inbox's memory budget until they are dropped.
     _permit: Option<Permit>,
 }
 
@@ -279,7 +280,9 @@ async fn send_to_role<T>(inbox: &mpsc::Sender<T>, input: T) {
 /// Messages from one peer, grouped by the role that must handle them.
 #[derive(Default)]
 struct MessagesByRole {
+    /// The requests for the acceptor's thread.
     acceptor: Turn,
+    /// The heartbeats and leader queries for the acceptor's pre-vote responder task.
     responder: RoleMessages<ToPreVoteResponder>,
     proposer: RoleMessages<ToProposer>,
     learner: RoleMessages<ToLearner>,

@@ -90,8 +90,8 @@ fn query_node_socket(name: &str, file: &Path) -> io::Result<LastGood> {
     socket.set_write_timeout(Some(SOCKET_TIMEOUT))?;
     socket.set_read_timeout(Some(SOCKET_TIMEOUT))?;
     socket.connect(&SockAddr::unix(name)?)?;
-    // Any local user could listen under this name, and the command will send its token to the
-    // addresses in the response. So check who is listening.
+    // Any local user could create a socket with this name and return a forged configuration. This
+    // process would then send its token to the addresses in it. So check which user is listening.
     if !is_trusted_user(socket_peercred(&socket)?.uid.as_raw(), file) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }

@@ -30,6 +30,7 @@ type ReplayResult = Result<(Durable<Segments>, Recovery), JournalError>;
 /// while its journal is damaged. The acceptor's thread owns this value, which keeps the data
 /// directory locked.
 pub(super) struct Identities {
+    /// The acceptor's data directory, which stays locked while this value exists.
     pub(super) directory: Directory,
     /// The replacement identity that was created when the journal was found damaged, if there is
     /// one.
@@ -78,9 +79,11 @@ impl Identities {
 
     /// Prepares for a batch of requests, `turn`, and returns the acceptor that must handle them.
     ///
-    /// Deletes a damaged journal that is no longer needed, and retries the original journal when
-    /// that is due. Switches between the original and the standby (replacement) identity if a
-    /// request requires it. Removes from `turn` the requests that `Standby::admits` rejects.
+    /// An acceptor with a damaged journal runs under a standby (replacement) identity. This
+    /// function deletes the damaged journal once it is no longer needed, and tries to read it again
+    /// when that is due. It switches between the original and the standby identity if a request
+    /// requires it. It also removes from `turn` the announcement of any epoch that the acceptor may
+    /// join only after such a switch.
     pub(super) fn prepare_for_requests(
         &mut self,
         shared: &Shared,

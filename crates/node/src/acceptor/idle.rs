@@ -12,7 +12,9 @@ use crate::Shared;
 /// queued. The published status then includes every vote, so a linearizable read can rely on it.
 #[derive(Debug, Clone)]
 pub(super) struct IdleResponder {
+    /// The state that all tasks of this node share.
     shared: Weak<Shared>,
+    /// The acceptor's state, as its thread last published it.
     status: watch::Receiver<AcceptorStatus>,
 }
 

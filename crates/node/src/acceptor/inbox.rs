@@ -27,6 +27,7 @@ const QUEUED_REQUEST_GROUPS_MAX: usize = 1024;
 /// The queue of requests for an acceptor.
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
+    /// Passes groups of requests to the acceptor's thread, each with the permit for its memory.
     pub(super) request_queue: mpsc::Sender<(Turn, OwnedPermit)>,
     /// Limits the memory of queued requests. A request holds its permit until the acceptor has
     /// handled it and published the new status. So an unused budget means that the acceptor is

@@ -18,10 +18,13 @@ use crate::{Shared, send_reply};
 pub(super) struct Maintenance {
     /// The requests of the scrubber, the task that checks the files for damage.
     scrub_requests: mpsc::Receiver<ScrubRequest>,
+    /// Measures the free disk space, and reports a shortage to the proposers.
     space_reporter: SpaceReporter,
 }
 
 impl Maintenance {
+    /// Starts the task that checks the journal's files for damage, and returns the maintenance
+    /// state.
     pub(super) fn start(
         shared: &Arc<Shared>,
         directory: &Directory,

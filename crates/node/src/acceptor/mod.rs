@@ -104,7 +104,9 @@ impl AcceptorState {
 /// A handle to the acceptor's thread.
 #[derive(Debug, Clone)]
 pub struct AcceptorHandle {
+    /// The queue of requests for the acceptor's thread.
     inbox: AcceptorInbox,
+    /// The acceptor's state, as its thread last published it.
     status: watch::Receiver<AcceptorStatus>,
     /// Keeps the data directory locked if the journal is damaged. The acceptor's thread normally
     /// holds the lock, but is not started in that case.
@@ -228,6 +230,7 @@ pub fn start(
 }
 
 impl AcceptorStatus {
+    /// Returns the status of an acceptor that does not vote, because its journal is damaged.
     fn damaged(why: String) -> Self {
         Self {
             state: AcceptorState::Damaged(why),

@@ -13,10 +13,16 @@ use super::AcceptorStatus;
 use crate::Shared;
 use crate::inbox::{Input, Received};
 
+/// The task that replies to heartbeats and to queries about the leader for an acceptor. It never
+/// waits for the disk.
 pub(super) struct PreVoteTask {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
+    /// The id of this acceptor.
     me: AcceptorId,
+    /// The acceptor's state, as its thread last published it.
     status: watch::Receiver<AcceptorStatus>,
+    /// The state machine that decides how to reply to heartbeats and to queries about the leader.
     responder: PreVoteResponder,
 }
 

@@ -24,13 +24,18 @@ const SEGMENT_OVERHEAD_BYTES: u64 = 4 << 10;
 
 /// The state of the acceptor's thread.
 pub(super) struct Worker {
+    /// The state that all tasks of this node share.
     pub(super) shared: Arc<Shared>,
+    /// The id of this acceptor.
     pub(super) me: AcceptorId,
+    /// The groups of requests that wait for this thread, each with the permit for its memory.
     pub(super) request_queue: mpsc::Receiver<(Turn, OwnedPermit)>,
-    /// The permits of the requests whose effects `status` does not include yet. This field must
-    /// come after `request_queue`, so that it is dropped later: see
+    /// The memory permits of the requests whose effects `status` does not include yet. While any is
+    /// held, the acceptor does not look idle. This field must come after `request_queue`, so that a
+    /// failed thread closes the queue before it releases the permits: see
     /// [`super::AcceptorInbox::is_idle`].
     pub(super) unpublished_request_permits: Vec<OwnedPermit>,
+    /// Publishes the acceptor's state after each sync of the journal.
     pub(super) status: watch::Sender<AcceptorStatus>,
     /// Repairs the journal, and reports free disk space.
     pub(super) maintenance: Maintenance,

@@ -42,6 +42,7 @@ pub(super) struct TlsFiles {
     pub(super) client_authorities: Option<NamedFile>,
     /// The node's certificate, followed by its intermediate certificates.
     pub(super) chain: NamedFile,
+    /// The node's private key.
     pub(super) key: NamedFile,
 }
 
@@ -289,6 +290,7 @@ fn key_mismatch_error(key: &NamedFile, chain: &NamedFile) -> String {
     ))
 }
 
+/// Returns the common names and host names that `config` allows in the certificates of other nodes.
 fn allowed_peers(Config { tls, .. }: &Config) -> AllowedPeers {
     AllowedPeers {
         common_names: tls.peer_common_names.clone(),

@@ -54,10 +54,12 @@ pub struct Access {
     guard: watch::Sender<Arc<Guard>>,
     /// The token that this node presents to other nodes.
     bearer: Bearer,
+    /// The node's own certificates and trusted CAs, if it uses TLS.
     tls: Tls,
     /// The certificates of a separate port for callers.
     #[doc(hidden)]
     pub callers_tls: Tls,
+    /// Why the node has rejected its token, key or certificate files, if it has.
     file_errors: RwLock<FileErrors>,
     /// Counts refused calls, to rate-limit their audit lines.
     refused_calls: Mutex<audit::Refusals>,
@@ -65,7 +67,9 @@ pub struct Access {
     /// the replicated table of users and roles.
     #[doc(hidden)]
     pub obeys_users: bool,
+    /// The API calls that wait until this node's copy of the user table is known to be up to date.
     pub(super) user_table_lookups: UserTableLookups,
+    /// Counts wrong passwords for each user.
     #[doc(hidden)]
     pub login_failures: LoginFailures,
     /// The known ways in which a caller could impersonate a node. `paxosd why` reports them.
@@ -108,13 +112,14 @@ impl Access {
         access
     }
 
-    /// Returns the current guard, which decides who may call this node.
+    /// Returns the current access rules, which decide who may call this node.
     #[must_use]
     pub fn guard(&self) -> Arc<Guard> {
         self.guard.borrow().clone()
     }
 
-    /// Returns a receiver for the current guard and each later one.
+    /// Returns a receiver for the access rules, which decide who may call this node. It sees each
+    /// later change.
     #[must_use]
     pub fn guards(&self) -> watch::Receiver<Arc<Guard>> {
         self.guard.subscribe()
@@ -146,6 +151,7 @@ impl Access {
             .map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
     }
 
+    /// Returns when each of this node's certificates should be replaced.
     fn certificate_renewals(&self) -> Vec<Renewal> {
         self.certificates()
             .iter()
@@ -237,14 +243,15 @@ impl Access {
         if *before == guard {
             return certificates_changed;
         }
-        // Do not report a changed node list as a change of the credential files. The list comes
-        // from the configuration, whose watcher logs its changes.
+        // The guard also contains the nodes and hosts that the configuration lists. Ignore those
+        // when deciding whether the credential files have changed: the task that watches the
+        // configuration logs their changes.
         let nodes = guard.nodes.clone();
         let hosts = guard.hosts.clone();
         let files_changed = Guard { nodes, hosts, ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
-        // Take the users from `old`, not from `before`: another task may have fetched a newer user
-        // table since `before` was read.
+        // Keep the user table of the current guard (`old`), not that of `before`: another task may
+        // have fetched a newer table since `before` was read.
         self.guard.send_modify(|old| *old = Arc::new(Guard { users: old.users.clone(), ..guard }));
         certificates_changed || files_changed
     }

@@ -31,8 +31,8 @@ pub(super) async fn check_impersonation_risks(shared: &Shared) {
     let guard = shared.access.guard();
     let mut found = Vec::new();
     if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
-        // Check whether both ports trust the same CA. If callers have no CA, `authorities` holds
-        // the certificate chain of the callers' port instead.
+        // Check whether the port for nodes and the port for callers trust the same CA. If callers
+        // have no CA, `callers.pem().authorities` holds that port's own certificate chain instead.
         if let [Some(peers), Some(callers)] = shared.access.certificates()
             && descends_from(&callers.pem().authorities, &peers.pem().authorities)
         {

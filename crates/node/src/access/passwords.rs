@@ -53,6 +53,8 @@ pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, the value is the time at which the next
     /// check may begin.
     bcrypt_lock: Arc<Mutex<Option<Instant>>>,
+    /// The queues in which logins wait for a password check. The hash of the user name selects the
+    /// queue.
     queues: [LoginQueue; LOGIN_QUEUE_COUNT],
     /// The digests of the logins that bcrypt has refused. A repeat of such a login is refused at
     /// once, while a new guess always waits in its queue.
@@ -62,12 +64,13 @@ pub struct Passwords {
     refused_login_digests: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
 }
 
+/// One of several queues in which logins wait for their password check.
 #[derive(Debug)]
 struct LoginQueue {
     /// One permit for each login that may wait in this queue.
     permits: Semaphore,
-    /// The digests of correct logins. Only the login at the head of the queue may consult them, so
-    /// the cache does not make guessing faster.
+    /// A cache of the digests of logins whose password was correct. A login must wait its turn in
+    /// the queue before it may consult the cache, so the cache does not make guessing faster.
     correct_login_digests: Arc<Mutex<BTreeSet<TokenHash>>>,
 }
 
@@ -121,8 +124,8 @@ impl Passwords {
         if correct.contains(&digest) || refused.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
         }
-        // The closure owns the queue's lock, so the check blocks the queue even if its caller
-        // disconnects.
+        // The closure owns the lock of the login queue. So the next login must wait for this check
+        // even if this caller disconnects.
         let checked = spawn_blocking(move || {
             let mut paused_until = bcrypt_lock.blocking_lock();
             if let Some(end) = *paused_until {

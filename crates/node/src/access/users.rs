@@ -25,6 +25,7 @@ type WaitingCall = (Option<TokenHash>, oneshot::Sender<()>);
 /// The API calls that wait for the next linearizable lookup of the user table, which they share.
 #[derive(Debug, Default)]
 pub(crate) struct UserTableLookups {
+    /// The calls that wait for the next lookup of the user table to begin and finish.
     waiting: Mutex<Vec<WaitingCall>>,
     /// Wakes the task that performs the lookups.
     pub(crate) lookup_requested: Notify,
@@ -84,7 +85,8 @@ impl Access {
             && let Some(users) = &self.guard.borrow().users
             && users.use_login(&token).is_none()
         {
-            // The login has expired in this node's copy, but another node may have prolonged it.
+            // The login has expired in this node's copy of the user table, but another node may
+            // have extended it. So fetch the login again with the next lookup.
             self.user_table_lookups.add_to_next_lookup(token);
         }
     }

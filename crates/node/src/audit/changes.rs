@@ -82,6 +82,7 @@ fn action_and_detail(request: &Request, audits_writes: bool) -> Option<(&'static
     }
 }
 
+/// Returns whether `txn` deletes a range of keys.
 fn deletes_range(txn: &Txn) -> bool {
     txn.then.iter().chain(&txn.or_else).any(|op| match op {
         Op::Delete(delete) => !matches!(delete.keys, KeyRange::One(_)),

@@ -63,7 +63,8 @@ impl Origin {
         }
     }
 
-    /// Returns this origin with `object` as its object, unless a handler has already named one.
+    /// Sets `object` as the key or other object that the audit line shows, unless a handler has
+    /// already named one.
     #[must_use]
     pub fn or_about(self, object: Option<String>) -> Self {
         Self { object: Some(Arc::new(Mutex::new(self.replace_object(None).or(object)))), ..self }
@@ -82,6 +83,7 @@ impl Origin {
         })
     }
 
+    /// Sets the key or other object that the call concerns, and returns the previous one.
     fn replace_object(&self, new: Option<String>) -> Option<String> {
         let mut object = self.object.as_ref()?.lock();
         std::mem::replace(&mut object, new)
@@ -100,8 +102,11 @@ impl Origin {
 /// the outcome is known.
 #[derive(Debug)]
 pub struct Line {
+    /// Who made the call, from where, and on which route.
     origin: Origin,
+    /// The kind of action, such as `write`.
     action: &'static str,
+    /// Further text that describes the action, such as the keys that it writes.
     detail: Option<String>,
     pub outcome: &'static str,
     /// The revision that the action has written.

@@ -22,6 +22,8 @@ const COUNTED_CALLERS_MAX: usize = 50;
 /// Counts the refused calls of the current period, to rate-limit their audit lines.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
+    /// When the current counting period began, or `None` if there was no refusal since the last
+    /// one.
     period_started_at: Option<Instant>,
     /// The number of refusals for each caller name and address.
     counts: BTreeMap<(String, Option<IpAddr>), u64>,

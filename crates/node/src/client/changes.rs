@@ -33,8 +33,8 @@ pub struct Changed {
     pub after: Revision,
 }
 
-/// The *extras* that a caller requests for a transaction: values to append to the replicated list,
-/// or an idempotency key.
+/// What a caller wants a transaction to do besides changing keys: append values to the replicated
+/// list, or record an idempotency key.
 #[derive(Debug)]
 pub struct WantedExtras {
     /// What the transaction does in addition to changing keys.
@@ -205,9 +205,9 @@ impl KvClient {
                 }
                 if results.is_none() {
                     let mut branch = decode_own_request(request).branch(receipt.succeeded);
-                    // An earlier request with this idempotency key may have needed the higher
-                    // limits of a large transaction, even if this request did not. So fetch with
-                    // those limits.
+                    // The result belongs to the first request with this idempotency key. That
+                    // request may have needed the higher size limits of a large transaction, even
+                    // if this one did not. So fetch the result with those limits.
                     let limits = self.shared.config().txn_limits();
                     if limits.may_lift(Refusal::AnswerTooLarge)
                         && let Change::Txn(txn) = branch
@@ -306,6 +306,7 @@ fn rejection_if_unsupported(change: &Change) -> Option<Rejection> {
     }
 }
 
+/// Returns whether `reply` says that the write was certainly not applied.
 fn is_not_applied(reply: &WriteReply) -> bool {
     reply.answer.as_ref().is_some_and(|result| result.outcome == Outcome::NotApplied)
 }
@@ -328,7 +329,8 @@ fn decode_own_request(request: Bytes) -> Change {
     Change::decode(request).expect("this node has encoded it")
 }
 
-/// Removes the wrappers that this node has added around the caller's request.
+/// Returns the caller's original request, without the wrappers that this node has added: the
+/// permitted key ranges, the appends to the list of values, and the idempotency key.
 fn strip_wrappers(sent: Change) -> Change {
     if let Change::Within(_, inner) | Change::WithExtras(_, inner) = sent {
         strip_wrappers(*inner)

@@ -159,7 +159,7 @@ pub enum Rejection {
     /// if any.
     #[error("there was no leader in time; an election may be in progress")]
     NoLeader(Option<NodeId>),
-    /// The command exceeds the leader's size limit, although it is within this node's limit. The
+    /// The command is within this node's size limit, but exceeds the leader's lower limit. The
     /// field is this node's limit in bytes.
     #[error("after encoding, the request is longer than the leader's limit allows")]
     TooLarge(usize),

@@ -31,15 +31,18 @@ const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// their encoding.
 pub(super) const LEARNER_MESSAGE_BYTES_MAX: usize = 96 << 20;
 
-/// The outcome of one attempt to read keys. An error of the store counts as a result too, and ends
-/// the search for a learner.
+/// The outcome of one attempt to read keys from a learner. An error from the key-value store is a
+/// final result too, so no other learner is tried after it.
 pub(super) type LookupAttemptResult<T> = AttemptResult<Result<T, CallError>, String>;
 
 /// Changes, reads and watches keys for the callers of a client node.
 #[derive(Debug, Clone)]
 pub struct KvClient {
+    /// The state that all tasks of this node share.
     pub(super) shared: Arc<Shared>,
+    /// The task that submits writes to the leader, and finds out their outcome.
     pub(super) gateway: GatewayHandle,
+    /// Sends reads to the learners.
     pub(super) learners: LearnerClient,
     /// The handle to the watch task. It also tracks the highest revision that this node has
     /// returned.
@@ -188,9 +191,9 @@ impl KvClient {
         Ok(if is_linearizable { found.revision } else { self.feed.highest_returned_revision() })
     }
 
-    /// Returns the options for a read that may reach a learner in any way: over a link, within this
-    /// process, or over HTTP. If a stale read `has_keys`, it must see at least the highest revision
-    /// that this node has returned.
+    /// Returns the options for a read that may reach a learner over a link, within this process, or
+    /// over HTTP. `has_keys` says whether the result contains keys. If it does, even a stale read
+    /// must see at least the highest revision that this node has returned.
     pub(super) fn read_options(
         &self,
         is_linearizable: bool,

@@ -27,7 +27,9 @@ pub(super) const EXTRA_TIME_FOR_ERROR_RESPONSE: Duration = Duration::from_secs(1
 /// Sends reads to the learners of the cluster, on behalf of this node's API callers.
 #[derive(Debug, Clone)]
 pub struct LearnerClient {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
+    /// The task that sends short reads to the learners over the links between nodes.
     gateway: GatewayHandle,
 }
 

@@ -29,8 +29,11 @@ pub(super) const LOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// proposer.
 #[derive(Debug, Clone)]
 pub struct ListClient {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
+    /// The task that submits writes to the leader, and finds out their outcome.
     gateway: GatewayHandle,
+    /// Queries the learners for the details of values and the outcomes of requests.
     learners: LearnerClient,
 }
 
@@ -47,7 +50,7 @@ pub enum Settled {
     Delivered(Delivery),
 }
 
-/// Where the values of a write were delivered.
+/// The indices and the slot that the values of a write received in the replicated list.
 #[derive(Debug)]
 pub struct Delivery {
     /// The id of the request that wrote the values. For a repeated write, this is the id of the
@@ -57,8 +60,8 @@ pub struct Delivery {
     pub first: Index,
     /// The index of the last value.
     pub last: Index,
-    /// The values' slot, and the proposal number at which it was chosen. `None` for a repeated
-    /// write whose values have been deleted.
+    /// The slot of the values, and the ballot (as a proposal number) at which that slot was chosen.
+    /// `None` if the write repeats an earlier one whose values have since been deleted.
     pub chosen: Option<(u64, u64)>,
 }
 
@@ -66,6 +69,7 @@ pub struct Delivery {
 #[derive(Deserialize)]
 struct ValueDetails {
     slot: u64,
+    /// The ballot at which the value was chosen, as a proposal number.
     proposal_number: u64,
     request_id: String,
 }
@@ -197,9 +201,9 @@ impl ListClient {
             }
             Err(_) => None,
         };
-        // Here `known` is an error if the gateway claims that it never sent the request. That can
-        // be wrong if its virtual machine was reverted to a snapshot. So trust the claim only if
-        // the learner's log has no outcome for the request either.
+        // `known` is an error if the gateway claims that it never sent the request. A gateway
+        // forgets sent requests if its virtual machine is reverted to a snapshot. So trust the
+        // claim only if the learner's log has no outcome for the request either.
         if known.is_err()
             && described.as_ref().is_some_and(|described| described.outcome() == Outcome::Pending)
         {
@@ -221,8 +225,8 @@ impl ListClient {
         self.gateway.ask(Call::Responses).await.ok_or(CallError::Stopping)
     }
 
-    /// Starts a task that adds the values from before this node's start to its
-    /// [`responses`](Self::responses).
+    /// Starts a task that fetches from the learners the values that were written through this node
+    /// before it restarted, so that [`responses`](Self::responses) still returns them.
     pub fn restore_responses(&self) {
         let restore = restore_responses(self.shared.clone(), self.gateway.clone());
         let stop = self.shared.stop.clone();
@@ -268,15 +272,19 @@ pub struct Described {
     /// gateway retries that command any more.
     #[serde(default)]
     cancel: Option<String>,
+    /// The list index of the first value that the request appended.
     #[serde(default)]
     first_index: Option<u64>,
+    /// The list index of the last value that the request appended.
     #[serde(default)]
     last_index: Option<u64>,
     /// The store's revision. It is present instead of the indices if the request wrote a key.
     #[serde(default)]
     revision: Option<u64>,
+    /// The slot in which the request was chosen, if the learner knows it.
     #[serde(default)]
     slot: Option<u64>,
+    /// The ballot at which the request was chosen, as a proposal number, if the learner knows it.
     #[serde(default)]
     proposal_number: Option<u64>,
 }

@@ -30,7 +30,9 @@ pub const LOADING: &str = "it loads the snapshot of another learner";
 /// Reads values and keys from the learner in this process.
 #[derive(Debug, Clone)]
 pub struct LocalLearner {
+    /// The state that all tasks of this node share.
     pub(super) shared: Arc<Shared>,
+    /// The handle to the learner's task.
     pub(super) handle: LearnerHandle,
 }
 
@@ -64,8 +66,8 @@ impl LocalLearner {
         let readiness = Readiness {
             is_faulty: fault.is_some(),
             has_caught_up: self.handle.has_caught_up(),
-            // Lag does not prevent these reads. It matters only for reads that gateways send over a
-            // link.
+            // A learner that is far behind may still serve these local reads. Lag makes it decline
+            // only the reads that gateways send over a link.
             is_far_behind: false,
         };
         let kind = if is_linearizable { ReadKind::Linearizable } else { ReadKind::Stale };
@@ -112,7 +114,8 @@ impl LocalLearner {
     pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
         let gaps = self.handle.gaps.borrow();
         let mut gap = gaps.around(index)?;
-        // Two restores without a value between them leave two gaps that touch.
+        // A restore from a backup skips a range of indices. Two restores without a value between
+        // them leave adjacent gaps, which are merged here.
         while let Some(earlier) = gaps.around(gap.from.previous()) {
             gap.from = earlier.from;
         }

@@ -78,6 +78,7 @@ impl KvClient {
         self.change(Change::Users(Box::new(edit)), self.shared.client_timeout()).await.map(drop)
     }
 
+    /// Returns how long a login lasts, and whether using it extends that time.
     fn login_lifetime(&self) -> Lifetime {
         let etcd = &self.shared.config().etcd;
         Lifetime { lasts_ms: etcd.login_s * 1000, is_prolonged: etcd.prolong_logins }

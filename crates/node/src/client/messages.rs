@@ -28,6 +28,7 @@ const LENGTH_PREFIX_BYTES: usize = 4;
 #[derive(Debug)]
 pub(super) struct MessageReader {
     body: Body,
+    /// The memory budget to which long messages are charged.
     budget: &'static MemoryBudget,
 
     /// The bytes that were received from `body`, but not returned yet.

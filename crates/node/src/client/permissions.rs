@@ -19,6 +19,7 @@ use crate::audit::Origin;
 /// [`retries`](Self::retries), which says whether to try again.
 #[derive(Debug)]
 pub struct Permissions<'a> {
+    /// The state that all tasks of this node share.
     shared: &'a Shared,
     /// The result of the access check when the call arrived.
     original_admission: &'a Admission,
@@ -100,8 +101,9 @@ impl<'a> Permissions<'a> {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
                 self.should_refresh_after(Setback::NotAdmitted)
             }
-            // The learners refused the use of a lease, based on the permitted key ranges that this
-            // node sent. Those ranges may be stale, so a refresh can help.
+            // The learners refused the use of a lease. They judged by the caller's permitted key
+            // ranges, which this node sent with the request. Those ranges may be stale, so a
+            // refresh can help.
             Some(CallError::Refused(Refusal::SharedLease)) => {
                 self.should_refresh_after(Setback::Denied)
             }
@@ -145,9 +147,10 @@ impl<'a> Permissions<'a> {
 
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
     fn should_refresh_after(&mut self, setback: Setback) -> bool {
-        // A refresh can also help a caller that is defined in the token file instead of the user
-        // table. Its requests need a `Pass`, the proof of checked permissions, and this node has
-        // none until it has fetched the first user.
+        // A caller from the token file does not depend on the user table, but a refresh can still
+        // help it. Learners refuse requests without a `Pass`, the proof that permissions were
+        // checked. This node can attach one only after it has fetched a user table with at least
+        // one user.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
         (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
     }

@@ -57,7 +57,9 @@ pub struct Parts {
     /// Tracks how much of the result has been read, so that another learner can continue from
     /// there.
     cursor: Cursor,
+    /// The learner that currently sends the parts, in this process or in another.
     source: ChunkSource,
+    /// The client through which another learner is found, if the current one fails.
     client: KvClient,
     /// The proof of the caller's permissions, which is sent again if another learner must continue.
     pass: Option<Pass>,
@@ -348,6 +350,7 @@ pub fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
     }
 }
 
+/// Wraps a complete lookup result as a range response that has no further parts.
 fn as_whole_range(
     found: LookupAttemptResult<LookupResult>,
 ) -> LookupAttemptResult<RangeResponseStart> {

@@ -32,8 +32,10 @@ struct DeliveryBody<'a> {
     index: u64,
     #[serde(borrow)]
     value: &'a RawValue,
+    /// The ballot at which the value was chosen, as a proposal number.
     proposal_number: u64,
     request_id: String,
+    /// When the learner delivered the value, in milliseconds since 1970.
     learned_at_ms: u64,
 }
 

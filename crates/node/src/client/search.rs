@@ -22,6 +22,7 @@ use crate::{Break, Shared};
 /// reports the missing acceptors before this node gives up.
 const QUORUM_PROBE_PATH: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
 
+/// The error text for a read if every responding learner is behind this node's confirmed writes.
 const ALL_LEARNERS_LAG_MESSAGE: &str =
     "no learner that answers has the writes that this node has confirmed";
 
@@ -29,7 +30,7 @@ const ALL_LEARNERS_LAG_MESSAGE: &str =
 /// one), or why there is no result.
 pub(super) type AttemptResult<T, R> = Result<(T, Option<Revision>), AttemptError<R>>;
 
-/// Why an attempt has produced no result.
+/// Why an attempt to read from one learner has produced no result.
 pub(super) enum AttemptError<R> {
     /// The learner does not serve this read over the chosen transport (link, in-process or HTTP).
     /// The value is its refusal, if it sent one.
@@ -38,7 +39,7 @@ pub(super) enum AttemptError<R> {
     Failed,
     /// The learner is only at this revision, below the minimum that the read requires.
     Lags(Revision),
-    /// A node of another cluster has the learner's address.
+    /// The node that responded at the learner's address belongs to another cluster.
     ForeignNode(String),
 }
 
@@ -53,7 +54,7 @@ impl<R> From<ClientError> for AttemptError<R> {
 pub(super) struct SearchFailure<R> {
     /// The error that ended the search for a learner early, if there was one.
     pub(super) error: Option<CallError>,
-    /// The last refusal of a learner.
+    /// The response of the last learner that declined the read, if any sent one.
     pub(super) last_refusal: Option<R>,
     /// Descriptions of the learner addresses at which a node of another cluster responded.
     pub(super) foreign_nodes: Vec<String>,
@@ -132,7 +133,9 @@ pub(super) async fn search_learners<T, R, F: Future<Output = AttemptResult<T, R>
     Err(SearchFailure { error, last_refusal: last, foreign_nodes, slow_learner: search.slow() })
 }
 
-/// Treats `response` as the read's result if it `is_final`, and otherwise as a refusal.
+/// Converts a learner's HTTP `response` into the result of one read attempt. If `is_final` is set,
+/// the response is accepted, and no further learner is tried. Otherwise the learner counts as
+/// having declined the read, and the next one is tried.
 pub(super) fn accept_if_final<T>(is_final: bool, response: T) -> AttemptResult<T, T> {
     if is_final { Ok((response, None)) } else { Err(AttemptError::Declined(Some(response))) }
 }
@@ -153,8 +156,9 @@ pub(super) fn learners_with_addresses(shared: &Shared) -> Vec<(LearnerId, Addres
     ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
 }
 
-/// Makes an empty linearizable read, and returns whether it failed because the learners reach no
-/// quorum. Stores a learner's description of the acceptors in `quorum`.
+/// Makes a linearizable read that returns no values, to test whether the learners reach a quorum of
+/// acceptors. Returns `true` if they do not. Stores a learner's report of the missing acceptors in
+/// `quorum`.
 fn lacks_quorum<'a>(shared: &'a Shared, quorum: &'a OnceLock<Value>) -> BoxFuture<'a, bool> {
     Box::pin(async move {
         let reported = &OnceLock::new();

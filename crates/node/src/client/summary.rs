@@ -59,8 +59,9 @@ impl KvClient {
         .ok()?
         {
             Ok(reply) => serde_json::from_slice(&reply.body).ok(),
-            // A 404 means that the learner is too old for format version 8. So the cluster still
-            // uses an older format, in which the cluster id is the hash of the cluster's name.
+            // A 404 means that the learner's release predates format version 8. So the cluster
+            // still uses an older format, in which the cluster id is the hash of the cluster's
+            // name.
             Err(SearchFailure { last_refusal: Some(reply), .. })
                 if reply.status == StatusCode::NOT_FOUND =>
             {

@@ -95,8 +95,9 @@ async fn fetch_user_table_periodically(shared: &Arc<Shared>) {
                 send_reply(reply, ());
             }
         } else {
-            // Fall back to a stale copy, so that stale reads and the status work without a quorum.
-            // Dropping the replies tells the waiting calls that nothing was confirmed.
+            // The linearizable lookup has failed. Fetch a possibly stale user table instead, so
+            // that stale reads and the status work without a quorum. Dropping the reply channels
+            // tells the waiting calls that their permissions were not confirmed.
             fetch_user_table(shared, logins, false).await;
             drop(replies);
         }
@@ -107,6 +108,8 @@ async fn fetch_user_table_periodically(shared: &Arc<Shared>) {
     }
 }
 
+/// Fetches the user table and these `logins` from a learner, and updates this node's copy. Returns
+/// `None` on failure.
 async fn fetch_user_table(
     shared: &Arc<Shared>,
     logins: Vec<TokenHash>,

@@ -65,6 +65,7 @@ fn write_probe_file(dir: &Path) -> io::Result<()> {
     file.sync_data()
 }
 
+/// Reports the result of a test write to the disk. `failure` is `None` if the write succeeded.
 fn report_probe_result(shared: &Shared, failure: Option<String>) {
     let before = std::mem::replace(&mut shared.disk.report().failure, failure.clone());
     match failure {

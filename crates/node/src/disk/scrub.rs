@@ -56,10 +56,13 @@ pub(crate) trait FileOwner: Send + Sync + 'static {
 
 /// The task that checks a node's files for damage.
 struct Scrubber<O, R> {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
     /// The acceptor or learner thread that owns the files, and repairs them.
     owner: O,
+    /// The queue through which this task asks `owner` what to check, and reports damaged files.
     scrub_requests: mpsc::Sender<ScrubRequest>,
+    /// Reads the node's segment files while their owner keeps writing.
     reader: Reader,
     /// Checks the file `identity.json`, and rewrites it if it is damaged. Returns whether it was.
     repair_identity: R,
@@ -97,6 +100,8 @@ pub(crate) fn start_scrubber(
 impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static>
     Scrubber<O, R>
 {
+    /// Wakes the thread that owns the files once a second, so that it checks its disk even when
+    /// idle.
     async fn wake_owner_periodically(&self) {
         loop {
             self.owner.wake();
@@ -198,6 +203,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         Some(is_damaged)
     }
 
+    /// Runs the `check` of one file, and returns whether it found damage.
     async fn does_check_fail(&self, check: Check) -> Option<bool> {
         let reader = self.reader.clone();
         self.finds_damage(move || check.passes(&reader).map(|passes| !passes)).await
@@ -226,6 +232,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         }
     }
 
+    /// Sends `request` to the thread that owns the files, and waits for the reply.
     async fn ask_file_owner<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> ScrubRequest,
@@ -244,6 +251,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
         });
     }
 
+    /// Calls `with` on the report about the checks for damaged files, while holding its lock.
     fn with_report<T>(&self, with: impl FnOnce(&mut ScrubReport) -> T) -> T {
         with(&mut self.shared.disk.report().scrub)
     }

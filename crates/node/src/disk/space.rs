@@ -17,11 +17,13 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Tracks the free space of one data directory. The thread that writes the files owns this value.
 #[derive(Debug)]
 pub(crate) struct SpaceReporter {
+    /// The data directory whose disk is measured.
     path: PathBuf,
     /// How much space the disk had at the last measurement.
     space: Space,
     /// The size of the journal at the last measurement.
     used_bytes: u64,
+    /// When the space must be measured and reported again, even if nothing has changed.
     next_check_at: Instant,
 }
 

@@ -30,14 +30,15 @@ pub(super) struct LinkReads {
     last_read_number: u64,
     /// The learner and the reply channel of each unanswered read, by read number.
     awaiting_reply: BTreeMap<u64, (LearnerId, oneshot::Sender<Option<Bytes>>)>,
+    /// The reads that are queued for each learner, and will be sent together.
     unsent_reads: BTreeMap<LearnerId, Vec<ForwardedRead>>,
 }
 
 impl LinkReads {
-    /// Creates an empty table whose read numbers begin after `first`, which must be random.
+    /// Creates an empty set of reads. Their numbers begin after `first`, which must be random.
     ///
     /// A learner that was paused may still reply to a read from before the gateway's restart. The
-    /// number of that reply must not match a new read.
+    /// random start keeps that reply from matching a new read.
     pub(super) fn new(first: u64) -> Self {
         Self {
             last_read_number: first,

@@ -172,6 +172,7 @@ const INPUTS_PER_TURN: usize = 1024;
 /// A request whose outcome is not known yet.
 #[derive(Debug)]
 struct OpenRequest {
+    /// The caller that waits for the outcome, or `None` if no caller is waiting.
     waiter: Option<Waiter>,
     /// The payload of the request: the values that it appends, or one encoded key-value request.
     /// Empty for a cancellation.
@@ -197,11 +198,16 @@ impl Waiter {
     }
 }
 
+/// The state of the task that submits this node's writes to the leader, and tracks their outcomes.
 struct Task {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
     config: Arc<Config>,
+    /// The state machine that decides where and when to send each command.
     gateway: Gateway,
+    /// The effects that `gateway` has produced, and that are not carried out yet.
     pending_effects: Vec<Effect>,
+    /// The submitted requests whose final outcome is not known yet.
     open_requests: BTreeMap<CommandId, OpenRequest>,
     /// Bytes that the values in `open_requests` take.
     open_request_bytes: usize,
@@ -318,6 +324,7 @@ impl Task {
         }
     }
 
+    /// Tells the gateway's state machine which proposers are currently known.
     fn set_proposers(&mut self) {
         let mut proposers = self.shared.peers.known().proposers();
         if self.shared.me.role == paxosd_core::types::Role::Proposer {
@@ -465,11 +472,11 @@ impl Task {
         }
     }
 
-    /// Passes `operation` to the core's `Gateway`, unless its `bytes` would exceed the memory limit
-    /// for open requests.
+    /// Passes `operation` to the `Gateway` state machine, unless its `bytes` would exceed the
+    /// memory limit for requests in flight.
     ///
-    /// The limit is not enforced if no other request is open, if the operation renews a lease, or
-    /// while the gateway refuses writes anyway.
+    /// The limit is not enforced if no other request is in flight, if the operation renews a lease,
+    /// or while the gateway refuses writes anyway.
     fn submit(
         &mut self,
         now: Instant,
@@ -516,9 +523,9 @@ impl Task {
                 self.remember_values(id, &result, open.values);
             }
         }
-        // Do not keep the store's result, because it may be long and the caller has received it.
-        // Only if an idempotency key was reused, keep the result: it is then just the short outcome
-        // of the first write with that key.
+        // Remember the outcome without the key-value store's result, which may be long and which
+        // the caller has already received. The exception is a write that reused an idempotency key.
+        // Its result is short: it is the outcome of the first write with that key.
         let is_kept = matches!(result.outcome, Outcome::KeyReused);
         let keys = if is_kept { Bytes::copy_from_slice(&result.keys) } else { Bytes::new() };
         let result = WriteResult { keys, ..result };

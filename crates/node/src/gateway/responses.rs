@@ -40,6 +40,7 @@ pub(super) fn appended_values(
 /// The newest delivered values of this gateway, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Responses {
+    /// The remembered values with their details, oldest first.
     kept: VecDeque<Response>,
     /// The total size of the kept values.
     bytes: usize,

@@ -24,6 +24,7 @@ const FAILED_JOB_PAUSE_MIN: Duration = Duration::from_millis(500);
 pub(super) struct BackgroundJobs {
     /// `None` while a job is running and has borrowed the directory.
     directory: Option<Directory>,
+    /// Lets a job read the log's files while another thread appends to them.
     reader: Reader,
     running: Option<RunningJob>,
     /// After a job has failed, the time until which the next one must wait.

@@ -21,14 +21,14 @@ use super::log_writer::LogProgress;
 use super::read::{PieceBudget, Plan};
 use crate::inbox::Input;
 
-/// The maximum number of watches that client nodes of older versions may have at one learner. Each
-/// such watch takes a connection, and some connections must remain for reads.
+/// The maximum number of watches that one learner serves for client nodes that run an older
+/// release. Each such watch takes a connection, and some connections must remain for reads.
 pub const WATCHES_MAX: usize = 2000;
 
 /// A request to the learner's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Reads list values. The reply is sent as soon as the read may be served.
+    /// Reads values from the replicated list. The reply is sent as soon as the read may be served.
     Read(Reading, Asker),
     /// Looks up keys for a gateway. The fields are: whether the read is linearizable, the lookup,
     /// the gateway's node id, and the gateway's request number for this read.
@@ -42,9 +42,9 @@ pub enum Call {
     OpenChannel(oneshot::Sender<Option<HubChannel>>),
     /// Passes a client node's messages to the hub, which serves this learner's watches.
     ToHub(ChannelId, Vec<ToHub>),
-    /// Asks where the list's values in the half-open index range are stored, in memory or on disk.
-    /// The learner does no consistency check, so the caller must already know that it may read
-    /// them.
+    /// Asks where the values in this half-open range of list indices are stored, in memory or on
+    /// disk. The learner does no consistency check, so the caller must already know that it may
+    /// read them.
     Find(Index, Index, oneshot::Sender<Plan>),
     /// Requests the location, on disk and in memory, of all values from this index on.
     Search(Index, oneshot::Sender<Search>),
@@ -86,13 +86,13 @@ pub struct Start {
     /// The snapshots on disk, including the snapshot at which the log begins.
     #[doc(hidden)]
     pub snapshots: Snapshots,
-    /// The value files. When old slots are deleted from the log, the list values that they added
-    /// are kept in these files.
+    /// The value files. When old slots are deleted from the log, the values that those slots
+    /// appended to the replicated list are kept in these files.
     #[doc(hidden)]
     pub volumes: Arc<[ValueFile]>,
 }
 
-/// The caller of a read of list values.
+/// Who has requested a read of values from the replicated list.
 #[derive(Debug)]
 pub enum Asker {
     /// An HTTP handler. It receives the location of the values, and reads them itself.
@@ -123,10 +123,10 @@ pub struct LearnerHandle {
     /// them.
     pub(crate) gaps: watch::Receiver<Gaps>,
     /// The last slot that was deleted from the log, or 0 if none was. Unlike `oldest`, this also
-    /// advances when the deleted slots added no list values.
+    /// advances if the deleted slots appended no values to the replicated list.
     pub deleted: watch::Receiver<Slot>,
-    /// A copy of the key-value store, from which the watches of client nodes of older versions are
-    /// served. `None` while there are no such watches.
+    /// A copy of the key-value store. It serves the watches of client nodes that run an older
+    /// release. `None` while there are no such watches.
     pub keys: watch::Sender<Option<Store>>,
     /// Reads the learner's files.
     pub reader: Reader,
@@ -154,7 +154,7 @@ pub struct LearnerHandle {
     /// memory.
     #[doc(hidden)]
     pub reading: Arc<Semaphore>,
-    /// Limits the number of watches that client nodes of older versions have at this learner.
+    /// Limits how many watches this learner serves for client nodes that run an older release.
     #[doc(hidden)]
     pub watches: Arc<Semaphore>,
     /// For recent paginated range reads, caches how many keys remain after the page. The next page

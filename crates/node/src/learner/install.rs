@@ -33,6 +33,8 @@ impl Task {
         loaded
     }
 
+    /// Verifies a snapshot that another learner has sent, and loads it if it is intact and still
+    /// wanted. Returns `None` if the node must stop.
     async fn check_and_load_snapshot(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
         let Arrived { from, slot } = arrived;
         let status = self.learner.status();

@@ -37,15 +37,20 @@ type Log = LogFile<Segments>;
 /// The state of the thread that writes a learner's log. The log itself is not a field: the methods
 /// pass it by value, because a failed write consumes it.
 pub(super) struct LogThread {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
+    /// Reports to the learner's task how far the log has been written.
     progress: Arc<LogProgress>,
+    /// Lets a background job wake this thread when the job is done.
     waker: LogThreadWaker,
     /// Requests from the scrubber, which checks the learner's files for damage in the background.
     scrub_requests: mpsc::Receiver<ScrubRequest>,
     directory_path: PathBuf,
     /// Reports the free disk space, and whether the disk is full.
     space_reporter: SpaceReporter,
+    /// Runs checkpoints and deletions on another thread, one at a time.
     jobs: BackgroundJobs,
+    /// The delivered entries that are not on disk yet. On a full disk, they wait here.
     unwritten: UnwrittenEntries,
     /// The memory permits of the write requests that will share the next sync.
     write_permits: Vec<OwnedPermit>,
@@ -67,8 +72,8 @@ pub(super) struct LogThread {
     reported_condition: Condition,
     /// Detects jumps of the wall clock, so that a wrong time does not delete values as too old.
     clock_jumps: Jumps,
-    /// How often a saved state in the quarantine for damaged files has turned out to be readable
-    /// after all. It spaces out the attempts to reopen the log.
+    /// How many times a checkpoint or snapshot that was quarantined as damaged has been found
+    /// readable again. The log is reopened only when this count is a power of two.
     quarantine_readable_count: u32,
 }
 
@@ -129,6 +134,7 @@ impl LogThread {
         Ok(())
     }
 
+    /// Carries out one request from the learner's task, and returns the log.
     fn handle_write(
         &mut self,
         mut log: Log,
@@ -230,6 +236,7 @@ impl LogThread {
         Ok(())
     }
 
+    /// Discards the parts of another learner's snapshot that have been received so far.
     fn drop_snapshot_parts(&mut self) {
         self.incoming_snapshot_file = None;
         self.snapshot_reception = None;
@@ -241,8 +248,8 @@ impl LogThread {
         let Some(reception) = self.snapshot_reception.take() else { return TransferCheck::NoSpace };
         let can_write_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
         let fits = |incoming: &Incoming| {
-            // While the received file is unpacked, its data is on the disk twice. If the parts
-            // already unpacked can be freed on the way, at most two segments are stored twice.
+            // Unpacking copies the received file, so its data is on the disk twice. If the file can
+            // shrink while it is unpacked, at most two segments' worth of data is stored twice.
             let freed_in_steps = 2 * self.shared.config().journal.segment_bytes;
             let stored_twice_max = if incoming.can_shrink() { freed_in_steps } else { u64::MAX };
             let unwritten = reception.bytes() - incoming.bytes();
@@ -261,6 +268,7 @@ impl LogThread {
         TransferCheck::Intact(transfer)
     }
 
+    /// Loads the snapshot that another learner has sent. Returns `None` on failure.
     fn unpack_received_snapshot(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
         let incoming = self.incoming_snapshot_file.take()?;
         let consume = |offset, length| {
@@ -286,8 +294,8 @@ impl LogThread {
         self.unwritten.entries.clear();
         let directory = self.jobs.directory();
         let now_ms = self.shared.clock.unix_ms();
-        // Skip the usual second copy of the snapshot on this disk: the sending learner still has a
-        // copy.
+        // A learner normally keeps a second copy of its only snapshot on disk. Skip that copy here,
+        // because the sending learner still has one.
         let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
         drop(snapshot);
         if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_disk_full(source)) {

@@ -41,7 +41,7 @@ const QUEUE_MEMORY_WAIT_MAX: Duration = Duration::from_millis(250);
 /// part must read all of it.
 const BYTES_PER_SYNC_TARGET: usize = 512 << 10;
 
-/// The memory of an entry, in addition to its batch and its deliveries.
+/// The memory of a log entry itself, without its batch of commands and its delivered values.
 const ENTRY_OVERHEAD_BYTES: usize = size_of::<Entry>();
 
 /// How long delivered entries are collected before they are written, unless
@@ -102,7 +102,7 @@ pub(super) enum ReopenReason {
     /// A checkpoint or snapshot that was quarantined as damaged has become readable again.
     Readable,
     /// A snapshot that was quarantined as damaged has become readable again. It is newer than the
-    /// replacement that another learner has sent, so the learner returns to it.
+    /// replacement that another learner has sent, so this learner goes back to its own snapshot.
     Outdated,
 }
 
@@ -217,9 +217,11 @@ impl LogProgress {
 /// input.
 #[derive(Debug, Clone)]
 pub(super) struct LogWriter {
+    /// The queue of requests for the thread that writes the log.
     writes: mpsc::Sender<LogWrite>,
     /// Limits the bytes that wait in `writes`.
     budget: Arc<MemoryBudget>,
+    /// How far the thread has written the log.
     progress: Arc<LogProgress>,
 }
 
@@ -277,6 +279,8 @@ impl LogWriter {
         result.await.ok()
     }
 
+    /// Passes data that repairs the log, such as lost values from another learner, to the log's
+    /// thread.
     pub(super) async fn send_repair_data(&self, supply: Supply) {
         let entries = if let Supply::Values(entries) = &supply { &entries[..] } else { &[] };
         let permit =
@@ -310,13 +314,15 @@ impl LogWriter {
     }
 }
 
-/// Lets the background jobs and the scrubber, which checks files for damage, wake the thread that
-/// writes the log. Its senders are weak, so it does not keep the learner running.
+/// Wakes the thread that writes the log. Background jobs use this, and so does the task that checks
+/// files for damage. The senders are weak, so that they do not keep a stopped learner alive.
 #[derive(Debug, Clone)]
 pub(super) struct LogThreadWaker {
+    /// The request queue of the thread that writes the log.
     writes: mpsc::WeakSender<LogWrite>,
     /// The inbox of the learner's task.
     task: mpsc::WeakSender<Input<ToLearner, Call>>,
+    /// How far the thread has written the log.
     progress: Arc<LogProgress>,
 }
 
@@ -354,6 +360,7 @@ pub(super) fn memory_bytes_of(entries: &[Entry]) -> usize {
 /// The receiving end of the write queue, which the log's thread owns.
 #[derive(Debug)]
 pub(super) struct WriteQueue {
+    /// The requests from the learner's task, in order.
     writes: mpsc::Receiver<LogWrite>,
     /// Accounts for the bytes that wait in `writes`.
     budget: Arc<MemoryBudget>,

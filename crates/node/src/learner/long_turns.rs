@@ -109,8 +109,8 @@ impl TurnInputs {
 
 impl Task {
     /// Returns whether handling these `inputs` may take long, and so belongs on another thread.
-    /// That is the case if the learner will deliver an expensive slot, or read a large revision for
-    /// a watch.
+    /// That is the case if the learner will deliver a slot that takes long to apply, or must read a
+    /// revision with many changes for a watch.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
         let long_slots =
             messages_in(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
@@ -169,8 +169,8 @@ impl Task {
             never = during_turn => never,
         };
         if responder.is_some() {
-            // Drop the lease renewal responder on another thread. It may hold the last reference to
-            // the many keys of a lease, and freeing them takes long.
+            // Drop the responder, which replied to lease renewals meanwhile, on another thread. It
+            // may hold the last reference to the many keys of a lease, and freeing them takes long.
             shared.tracker.spawn_blocking(move || drop(responder));
         }
         task
@@ -200,6 +200,7 @@ fn pass_to_responder<'a>(
     messages_in(inputs).for_each(|received| responder.step(received.epoch, &received.message));
 }
 
+/// Returns the protocol messages among `inputs`.
 fn messages_in<'a>(
     inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
 ) -> impl Iterator<Item = &'a Received<ToLearner>> {

@@ -87,12 +87,15 @@ const CATCH_UP_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The state of the learner's task, which drives the pure [`Learner`] and carries out its effects.
 struct Task {
+    /// The state that all tasks of this node share.
     shared: Arc<Shared>,
+    /// The learner's state machine, which does no I/O.
     learner: Learner,
     /// The effects that `learner` has produced, and that are not carried out yet.
     out: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
+    /// Passes delivered entries to the thread that writes the log to disk.
     log_writer: LogWriter,
     /// The known positions of slots in the log's files.
     log_positions: Marks,
@@ -100,9 +103,11 @@ struct Task {
     tail: Tail,
     /// The last slot that is on disk.
     durable_slot: Slot,
+    /// The reads that wait until the learner has delivered enough slots to serve them.
     reads: ReadQueue<WaitingRead>,
     /// The replies to gateways' reads. They are sent together, after a batch of inputs is handled.
     unsent_read_replies: PendingReadReplies,
+    /// Serves the watches of client nodes, and holds the channels to those nodes.
     watches: Watches,
     /// The maximum size, in bytes, of one message that reports the outcomes of commands to a
     /// gateway.
@@ -112,10 +117,13 @@ struct Task {
     /// The marker file that shows that a new learner is still catching up. It is removed once the
     /// learner has caught up, and has written those slots to disk.
     catch_up_marker: Option<CatchUpMarker>,
+    /// Reads the log's files while another thread appends to them.
     reader: Reader,
+    /// Reads the learner's snapshots from disk.
     snapshots: Snapshots,
     /// This task's own inbox, to which background threads send their results.
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
+    /// Decides when the next checkpoint is written.
     checkpoints: CheckpointSchedule,
     /// `Some` if the learner must discard its state and load it from disk again, with the reason.
     reopen_reason: Option<ReopenReason>,
@@ -123,7 +131,8 @@ struct Task {
     log_read_permits: Arc<Semaphore>,
     /// The running disk reads of entries and snapshots for other learners.
     transfers: Transfers,
-    /// The highest slot whose delivery is expected to take long.
+    /// The highest slot that is expected to take long to apply. Until it is delivered, the learner
+    /// works on another thread.
     highest_expensive_slot: Slot,
     /// Decides when to send the current term, which etcd's API reports, to the client nodes.
     term_announcer: Announcer,
@@ -157,8 +166,9 @@ impl Task {
         }
     }
 
-    /// Passes the inputs or the change behind `wakeup` to the learner, and runs its due timers.
-    /// Returns the current time, or `None` if the node is stopping.
+    /// Begins one iteration of the task's loop: handles the reason for `wakeup`, such as new
+    /// `inputs`, and runs the learner's due timers. Returns the current time, or `None` if the node
+    /// is stopping.
     fn begin_turn(
         &mut self,
         wakeup: Wakeup,
@@ -276,8 +286,9 @@ impl Task {
                 }
             }
             Call::Hint(acceptor) => {
-                // The caller says that this acceptor has voted, but that does not count as a vote.
-                // Reporting a new link makes the learner ask the acceptor for its votes.
+                // The caller only claims that this acceptor has voted, so fetch the votes from the
+                // acceptor itself. The learner does that whenever a link to an acceptor comes up,
+                // so report such an event.
                 let input = learner::Input::LinkUp(acceptor.node());
                 self.learner.step(now, input, &mut self.out);
             }
@@ -295,8 +306,9 @@ impl Task {
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
-            // Ignore these file positions while catching up. If the learner has just discarded its
-            // log to rebuild it, they may refer to the old log.
+            // A reader reports where slots are in the log's files. Ignore that while catching up:
+            // if the learner has just discarded its log to rebuild it, the positions may refer to
+            // the old log.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::send_reply(reply, self.backup_contents()),
@@ -335,12 +347,12 @@ impl Task {
         ))
     }
 
-    /// Returns the contents of a backup with a snapshot of the state, or `None` if the backup
-    /// should contain the slots instead.
+    /// Returns a backup's header and a snapshot of the state, or `None` if the backup should
+    /// contain the log's slots instead of a snapshot.
     ///
-    /// Slots are preferred when no key was ever written, because they then contain no deleted data.
-    /// They are also needed while the format version is too old for a snapshot, so that older
-    /// binaries can read the backup.
+    /// The slots are preferred if no key was ever written, because the log then holds no deleted
+    /// data. They are required while the cluster's format version predates snapshots in backups, so
+    /// that older releases can read the backup.
     fn backup_snapshot(&self) -> Option<(Contents, Snapshot)> {
         // If the disk is full or files are damaged, some slots may be missing from the log.
         let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
@@ -353,9 +365,9 @@ impl Task {
         Some((contents, log.snapshot()))
     }
 
-    /// Admits stale reads once the learner has caught up, and removes the marker file once those
-    /// slots are on disk. Call this after [`Task::perform_effects`], so that readers see every
-    /// delivered value.
+    /// Once the learner has caught up, allows stale reads. Once those slots are also on disk,
+    /// removes the file that marks the learner as still catching up. Call this after
+    /// [`Task::perform_effects`], so that readers see every delivered value.
     fn publish_caught_up(&mut self) {
         if self.catch_up_marker.is_none() || !self.learner.has_caught_up() {
             return;

@@ -14,11 +14,13 @@ use crate::{Shared, disk};
 /// The state that the learner's task receives from a newly opened log.
 #[derive(Debug)]
 pub(super) struct LoadedState {
+    /// The learner's state machine, restored from the log.
     pub(super) learner: Learner,
     /// The marker file, which exists if the learner still has to catch up.
     pub(super) marker: Option<CatchUpMarker>,
     /// Positions of slots in the log's files, at which reads can start.
     pub(super) marks: Vec<Mark>,
+    /// Decides when the next checkpoint is written.
     pub(super) checkpoints: CheckpointSchedule,
 }
 

@@ -17,7 +17,8 @@ pub(super) struct PublishedState {
     pub(super) gaps: Sender<Gaps>,
     /// The last slot that was deleted from the log.
     pub(super) deleted_slot: Sender<Slot>,
-    /// A copy of the key-value store, for the watches of client nodes of older versions.
+    /// A copy of the key-value store. It serves the watches of client nodes that run an older
+    /// release.
     pub(super) keys: Sender<Option<Store>>,
     /// Why the learner must not serve reads, or `None` while it may.
     pub(super) fault: Sender<Option<String>>,

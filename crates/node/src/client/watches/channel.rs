@@ -30,13 +30,16 @@ pub(super) struct Channel {
     to_hub: mpsc::Sender<Vec<ToHub>>,
     /// The messages that were pushed since the last flush.
     unsent_messages: Vec<ToHub>,
+    /// The task that moves messages to and from the learner. Dropping this handle aborts it.
     _forwarding_task: AbortOnDropHandle<()>,
 }
 
 /// Passes the messages that a learner sends over one channel to the watch task.
 #[derive(Debug)]
 pub(super) struct WatchTaskSender {
+    /// The channel from which the messages come.
     id: ChannelId,
+    /// The watch task's queue of events from all channels to learners.
     channel_events: mpsc::Sender<ChannelEvent>,
 }
 
@@ -65,6 +68,7 @@ impl Channel {
         }
     }
 
+    /// Queues `message` for the learner. The next `flush` sends it.
     pub(super) fn push(&mut self, message: ToHub) {
         self.unsent_messages.push(message);
     }
@@ -103,6 +107,7 @@ async fn forward_messages(
     }
 }
 
+/// Moves watch messages to and from a learner that runs in this process.
 async fn forward_in_process(
     learner: &LearnerHandle,
     mut requests: mpsc::Receiver<Vec<ToHub>>,
@@ -128,6 +133,7 @@ async fn forward_in_process(
     }
 }
 
+/// Moves watch messages to and from a learner in another process.
 async fn forward_over_connection(
     Duplex { mut reader, writer }: Duplex,
     mut requests: mpsc::Receiver<Vec<ToHub>>,

@@ -55,10 +55,12 @@ const ELECTION_TIMEOUTS_BEFORE_NO_LEADER: u32 = 3;
 #[derive(Debug, Clone, Default)]
 pub struct Feed(Arc<FeedState>);
 
+/// The state that all handles to a client node's watch task share.
 #[derive(Debug, Default)]
 struct FeedState {
     /// The task's request queue. The task is started when the first stream opens.
     requests: OnceLock<mpsc::Sender<Request>>,
+    /// The id that was given to the most recently opened watch stream.
     last_stream_id: AtomicU64,
     /// The highest revision in any response of this node.
     highest_returned_revision: AtomicU64,
@@ -105,14 +107,17 @@ impl Feed {
 
 /// The task that serves all watches of a client node.
 struct WatchTask {
+    /// The key-value client, through which the task reaches the node's state and the learners.
     kv: KvClient,
     /// The core's state machine, which makes all decisions about the watches.
     client: Client,
+    /// The effects that `client` has produced, and that are not carried out yet.
     pending_effects: Vec<Effect>,
     /// The queue of undelivered notifications for each watch stream.
     notice_queues: BTreeMap<StreamId, Arc<NoticeQueue>>,
     /// The open channels to learners.
     channels: BTreeMap<ChannelId, Channel>,
+    /// The sender through which each channel to a learner passes its events to this task.
     channel_events: mpsc::Sender<ChannelEvent>,
 }
 
@@ -236,6 +241,7 @@ impl WatchTask {
     }
 }
 
+/// Returns the memory limit and timeouts for the state machine that manages this node's watches.
 fn client_settings(shared: &Shared) -> Settings {
     let defaults = Settings::new(encoded_len);
     let election = Duration::from_millis(shared.config().election.timeout_ms);

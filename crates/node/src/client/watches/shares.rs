@@ -14,6 +14,7 @@ const HELD_BYTES_PER_FREE_BYTE_MAX: usize = 8;
 /// How many bytes of a budget each caller holds.
 #[derive(Debug)]
 pub(crate) struct Shares {
+    /// The memory budget that the callers divide among themselves.
     budget: &'static MemoryBudget,
     bytes_by_caller: Mutex<BTreeMap<QuotaOwner, usize>>,
 }
@@ -21,8 +22,11 @@ pub(crate) struct Shares {
 /// Bytes that are charged to a caller until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Share {
+    /// The per-caller accounts, from which the bytes are subtracted on drop.
     shares: &'static Shares,
+    /// The caller to which the bytes are charged.
     holder: QuotaOwner,
+    /// Holds the bytes in the memory budget.
     permit: Permit,
 }
 

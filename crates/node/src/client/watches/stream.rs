@@ -36,13 +36,16 @@ const BATCH_NOTICES_MAX: usize = 512;
 #[derive(Debug)]
 pub struct WatchStream {
     id: StreamId,
+    /// The request queue of the task that serves this node's watches.
     requests: mpsc::Sender<Request>,
+    /// The notifications that the watch task has queued for this stream's caller.
     queue: Arc<NoticeQueue>,
     /// The caller to which the memory of this stream and its watches is charged.
     holder: QuotaOwner,
     /// The memory permit of each watch, by watch number. It is held until the caller takes the
     /// watch's last notice.
     watch_permits: BTreeMap<u64, Share>,
+    /// The number that was given to the most recently created watch of this stream.
     last_watch_number: u64,
     /// The memory permit for the stream itself. It is `None` only while the stream is dropped.
     permit: Option<Share>,
@@ -62,8 +65,11 @@ pub struct Batch {
 /// the batch.
 #[derive(Debug)]
 pub struct Receipt {
+    /// The request queue of the watch task, which is told when the batch has been read.
     requests: mpsc::Sender<Request>,
+    /// The watch stream that the batch belongs to.
     stream: StreamId,
+    /// The stream's notification queue, which also counts the bytes that the caller has read.
     queue: Arc<NoticeQueue>,
     /// The size of the batch's events.
     bytes: u64,
@@ -78,14 +84,17 @@ pub(super) struct NoticeQueue {
     notice_added: Notify,
 }
 
+/// The queued notifications of one watch stream, and the counters for its flow control.
 #[derive(Debug, Default)]
 struct QueueState {
     notices: VecDeque<Notice>,
     /// How many watches the stream has.
     watch_count: usize,
-    /// Whether a progress request is already queued for the task.
+    /// Whether the caller's request for a progress notification is already queued for the watch
+    /// task.
     is_progress_requested: bool,
-    /// The bytes that the caller has read since the task last collected this number.
+    /// The bytes of events that the caller has read, and that the watch task has not yet counted
+    /// for flow control.
     read_bytes: u64,
 }
 
@@ -93,9 +102,13 @@ struct QueueState {
 /// is closed.
 #[derive(Debug)]
 pub struct Revisions {
+    /// The key-value client through which the watch stream is opened.
     kv: KvClient,
+    /// Which keys and events to watch.
     watch: Watch,
+    /// The revision from which the next events are wanted.
     next_revision: Revision,
+    /// The current watch stream, or `None` if it must be opened first.
     stream: Option<WatchStream>,
     unread_notices: VecDeque<Notice>,
     /// The flow-control guard for `unread_notices`. It is dropped once all of them have been read.
@@ -180,7 +193,8 @@ impl WatchStream {
         self.send(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
     }
 
-    /// Requests a [`Notice::Progress`], unless such a request is already queued.
+    /// Requests a [`Notice::Progress`], which reports the revision that the stream's watches have
+    /// reached. Does nothing if such a request is already queued.
     pub fn ask_progress(&self) {
         if !mem::replace(&mut self.queue.state.lock().is_progress_requested, true) {
             self.send(Request::AskProgress(self.id));
@@ -261,6 +275,7 @@ impl NoticeQueue {
         self.state.lock().is_progress_requested = false;
     }
 
+    /// Returns the bytes of events that the caller has read since the last call.
     pub(super) fn take_read_bytes(&self) -> u64 {
         mem::take(&mut self.state.lock().read_bytes)
     }

@@ -50,8 +50,9 @@ struct EmulatedHub {
     /// Whether the last fetch of older changes found them compacted, or too large for `mirror`.
     /// Fetching again would then be pointless.
     is_backfill_exhausted: bool,
-    /// The newest revision according to a quorum read, which `hub` requested to check that it is up
-    /// to date. The check succeeds once `mirror` has reached this revision.
+    /// The newest revision according to a quorum read. The watch state machine (`hub`) requests
+    /// such a read to check that it is up to date. The check succeeds once the local copy of
+    /// changes (`mirror`) has reached this revision.
     revision_to_confirm: Option<Revision>,
 }
 
@@ -125,6 +126,8 @@ impl EmulatedHub {
         }
     }
 
+    /// Adds the learner's new `events` to the local copy of changes, and passes them to the
+    /// watches. Drops the changes that the learner has compacted.
     fn on_changes(&mut self, events: &Events, compacted: Revision) {
         for changes in self.mirror.extend(&events.events, events.next.previous()) {
             self.hub.step(Input::Applied(changes), &mut self.out);
@@ -132,6 +135,7 @@ impl EmulatedHub {
         self.mirror.compact(compacted);
     }
 
+    /// Handles a request about a watch, or holds it back until older changes have been fetched.
     fn on_request(&mut self, mut message: ToHub) {
         if let ToHub::Create { from: Some(from), .. } = &mut message {
             *from = Revision::FIRST.max(*from);
@@ -174,8 +178,8 @@ impl EmulatedHub {
         }
     }
 
-    /// Advances the watch state machine. Returns its messages for the watch task, and whether it
-    /// needs a quorum read to confirm that it is up to date.
+    /// Advances the watch state machine. Returns its messages for the watch task. Also returns
+    /// `true` if the state machine needs a quorum read, to confirm that it has seen all changes.
     fn run_hub(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
         if self.revision_to_confirm.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
             self.hub.step(Input::Confirmed, &mut self.out);
@@ -212,6 +216,7 @@ impl ChangeStream {
         Ok((events.context("the next revision is compacted")?, compacted))
     }
 
+    /// Like `next`, but returns `None` for the events if the learner has compacted them.
     async fn next_unless_compacted(&mut self) -> anyhow::Result<(Option<Events>, Revision)> {
         let (message, _permit) = self.0.next().await.context("the learner's stream has ended")?;
         let LookupResult { content, compacted, .. } = LookupResult::decode(message)?;

@@ -6,14 +6,14 @@ use paxosd_core::types::Index;
 use super::{Missing, ValueSource, missing_values_error};
 use crate::learner::{Call, LearnerHandle};
 
-/// One call of `list_entries` stops after reading this many bytes of the log, counted from the
-/// first entry that has list values.
+/// One call of `list_entries` stops after reading this many bytes of the log. The count begins at
+/// the first entry that appended values to the replicated list.
 const LOG_BYTES_PER_CALL_MAX: usize = 4 << 20;
 
 impl LearnerHandle {
-    /// Returns the next entries that contain values from `from` through `last`, stripped of their
-    /// other commands, and the index of the last returned value. Returns `None` if the node is
-    /// stopping.
+    /// Returns the next log entries that appended the values at the list indices `from` through
+    /// `last`, and the index of the last returned value. The entries keep only the commands that
+    /// appended values. Returns `None` if the node is stopping.
     ///
     /// `from` must be the first index of an entry, and `last` the last index of an entry.
     #[doc(hidden)]
@@ -56,14 +56,16 @@ impl LearnerHandle {
     }
 }
 
-/// The log entries with list values that a read has found so far, and the index of the last value.
+/// The log entries that a read has found so far. Each has appended values to the replicated list.
 struct FoundEntries {
     entries: Vec<StoredEntry>,
+    /// The list index of the last value in `entries`.
     last_index: Index,
 }
 
 impl FoundEntries {
-    /// Adds `entry` without its other commands, if it has list values that were not found yet.
+    /// Adds `entry` if it appended values that were not found yet. Keeps only the commands that
+    /// appended those values.
     fn add(&mut self, entry: &StoredEntry) {
         if entry.first_index > self.last_index
             && let Some((entry, last)) = entry.list_only()

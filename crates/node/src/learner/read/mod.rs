@@ -109,8 +109,8 @@ impl LearnerHandle {
     /// When the next value was deleted, or the log cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Option<Result<Bytes, Missing>> {
         loop {
-            // Retry if the values were located in the log, but moved to a file of old values before
-            // they were read.
+            // Retry if the values were moved from the log to a file of old values after they were
+            // located, but before they were read.
             if let Some(piece) = self.try_piece(caller, text).await? {
                 return Some(piece);
             }
@@ -250,9 +250,9 @@ impl LearnerHandle {
             }
             newest.add_older_section(|section| section.add_matching_values(entry));
         }
-        // If the entries in memory begin at or before the first wanted index, do not read the disk.
-        // No earlier slot has a wanted value, and the slots just before those entries may not be
-        // written yet.
+        // Skip the disk if the entries in memory begin at or before the first wanted index, because
+        // no earlier slot has a wanted value. Besides, the slots just before those entries may not
+        // be on disk yet.
         newest.has_reached_limit |=
             search.tail.first().is_some_and(|entry| entry.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;
