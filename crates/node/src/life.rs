@@ -26,6 +26,7 @@ const EVENT_KIND: &str = "machines";
 /// this [`Life`].
 #[derive(Debug, Clone, Default)]
 pub struct SharedLife {
+    /// The machine's membership state, which says whether it serves or refuses callers.
     life: watch::Sender<Life>,
     /// Each call that changes the members holds a read lock until it has responded. `changed_from`
     /// takes the write lock to wait for these calls.
@@ -33,6 +34,8 @@ pub struct SharedLife {
 }
 
 impl SharedLife {
+    /// Creates the initial membership state, from the epoch in the machine's stored table of
+    /// machines.
     pub(super) fn of(member_table: Option<&LocalMemberTable>) -> Self {
         let shared = Self::default();
         if let Some(member_table) = member_table {
@@ -68,9 +71,9 @@ impl SharedLife {
 }
 
 impl Shared {
-    /// Applies `change` to the membership state ([`Life`]) of this node's machine, and logs if the
-    /// machine begins or ceases to refuse callers. Does nothing for a node that has its own ports,
-    /// and does not share those of a machine.
+    /// Applies `change` to the membership state ([`Life`]) of this node's machine. Logs if the
+    /// machine begins or ceases to refuse callers. Does nothing for a standalone node, which
+    /// listens on its own ports instead of a machine's shared ports.
     pub(super) fn update_membership_state(&self, change: impl FnOnce(&mut Life, &Machine)) {
         let config = self.config();
         let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {

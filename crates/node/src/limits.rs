@@ -14,12 +14,14 @@ use super::client::Shares;
 #[derive(Debug, Default)]
 pub struct Ports(Mutex<Vec<OpenPort>>);
 
+/// A port at which the node listens, with its connection usage.
 #[derive(Debug)]
 struct OpenPort {
     /// The TCP port number.
     number: u16,
     /// Tracks the port's open connections.
     slots: ConnectionSlots,
+    /// The port's connection limit, which the port's server stores here.
     connections_max: Arc<AtomicUsize>,
 }
 

@@ -58,8 +58,8 @@ impl Shared {
         self.member_table.borrow().clone()
     }
 
-    /// Returns whether the cluster has a table of machines, and its current epoch was begun by a
-    /// leader with `ballot` or a higher ballot.
+    /// Returns whether the current epoch was begun by a leader with `ballot` or a higher ballot.
+    /// Returns `false` if the cluster has no table of machines.
     pub(super) fn is_table_epoch_begun_since(&self, ballot: Ballot) -> bool {
         self.member_table
             .borrow()

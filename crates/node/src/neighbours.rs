@@ -29,6 +29,7 @@ use super::reload::FileText;
 /// share.
 #[derive(Debug)]
 pub struct Neighbours {
+    /// The ids of all nodes that this process runs, whether or not they have started.
     nodes: BTreeSet<NodeId>,
     /// The nodes that can receive messages. The lock is never held while waiting.
     started_nodes: RwLock<BTreeMap<NodeId, Neighbour>>,
@@ -41,6 +42,8 @@ pub struct Neighbours {
     /// The traffic counters. They are created by the first scrape of the metrics, so a cluster that
     /// is never scraped does not pay for counting.
     pub(super) traffic: OnceLock<Traffic>,
+    /// For each node, its gossip handle and the identity of its cluster. Set when the node's gossip
+    /// task has started.
     gossip_handles: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// The local member table and the membership state of each machine, by machine number.
     machine_states: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
@@ -57,7 +60,9 @@ pub struct Neighbours {
 /// The channels of a started node of this process.
 #[derive(Debug, Clone)]
 struct Neighbour {
+    /// The inboxes of the node's roles.
     inboxes: Arc<Inboxes>,
+    /// Notifies the node that another node has become reachable.
     link_events: mpsc::Sender<LinkEvent>,
 }
 

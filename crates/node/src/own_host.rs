@@ -34,9 +34,9 @@ pub(super) fn local_address_of_own_peer_port(
     })
 }
 
-/// Returns the configured `listen_address` and the host name of `node`, which the node treats as
-/// two names for itself. Returns `None` if the configuration lists any node at `listen_address`,
-/// because other nodes then connect to that address too.
+/// Returns two names under which `node` knows itself: the configured `listen_address`, and its host
+/// name. Returns `None` if the configuration lists any node at `listen_address`, because other
+/// nodes then connect to that address too.
 ///
 /// When the node connects to itself at `listen_address`, it expects the certificate for its host
 /// name. So no certificate needs to name the address.

@@ -36,15 +36,16 @@ const NO_DIRECT_LEADER_FAULT: &str =
 /// at most this long.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long this machine suspects that it has formed a second cluster by mistake, after a member of
-/// another cluster with the same name has contacted it. The members of that cluster retry within a
-/// few seconds, so the suspicion lasts while they run.
+/// When another cluster with the same name contacts this machine, the machine suspects that it has
+/// formed a second cluster by mistake. The suspicion expires after this time. The other cluster's
+/// members retry within a few seconds, which renews the suspicion while they run.
 const SECOND_CLUSTER_SUSPICION_TIME: Duration = Duration::from_secs(15);
 
 /// A health check that passes only if this machine is part of a working quorum.
 #[derive(Debug)]
 pub struct QuorumProbe {
     shared: Arc<Shared>,
+    /// The client with which the health check performs its linearizable read.
     kv: KvClient,
 }
 
@@ -159,9 +160,9 @@ fn acceptor_or_learner_fault(shared: &Shared) -> Option<&'static str> {
 /// Returns whether this machine has formed a new cluster by itself, although the cluster that it
 /// belongs to is still running.
 ///
-/// That happens when the first member of a cluster that has since grown loses its disk, and
-/// restarts with its original flags. Unauthenticated calls can also make the result true, so only
-/// the health check may depend on it.
+/// That can happen to the cluster's founding member. If it loses its disk and restarts with its
+/// original flags, it founds a cluster again. Unauthenticated requests can also make the result
+/// true, so only the health check may depend on it.
 pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)

@@ -41,14 +41,15 @@ pub(super) type FileText = Result<String, ConfigErrors>;
 /// The task that watches the configuration file, and applies its changes to the running node.
 struct ConfigWatcher {
     shared: Arc<Shared>,
+    /// The origin of the configuration, the SIGHUP receiver, and the control for the log level.
     reloads: Reloads,
     /// The content of the configuration file when it was last applied or rejected.
     last_text: FileText,
     /// Why the configuration's token, key or certificate files cannot be used, if the configuration
     /// is otherwise valid. While this is set, every poll tries the configuration again.
     credential_error: Option<String>,
-    /// The cluster's machines, as they were when the configuration was last updated from the table
-    /// of machines.
+    /// The machines that were last copied from the cluster's table of machines into the running
+    /// configuration.
     applied_machines: Option<Vec<Machine>>,
     /// Why the node has rejected the configuration file, or `None` if it has accepted the file.
     rejection_reason: watch::Sender<Option<String>>,
@@ -154,6 +155,7 @@ impl ConfigWatcher {
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
     }
 
+    /// Parses the file text `found`, and applies or rejects that configuration.
     async fn apply_or_reject(&mut self, found: FileText) {
         self.apply_or_reject_without_repeating(found, None).await;
     }
@@ -185,6 +187,7 @@ impl ConfigWatcher {
         self.shared.access.set_pending_config_error(self.credential_error.clone());
     }
 
+    /// Returns whether `new` configures the same cluster, but no longer lists this node.
     fn is_this_node_removed_by(&self, new: &Config) -> bool {
         new.cluster.name == self.shared.config().cluster.name
             && new.nodes.iter().all(|node| node.id != self.shared.me.id)
@@ -222,6 +225,8 @@ impl ConfigWatcher {
         self.credential_error.is_none()
     }
 
+    /// Counts, publishes and logs that the changed configuration was rejected for the reason `why`.
+    /// `result` is "invalid" or "refused".
     fn report_rejection(&self, result: &'static str, why: &str) {
         self.shared.metrics.config_refused(result);
         self.rejection_reason.send_replace(Some(why.to_owned()));
@@ -287,10 +292,13 @@ async fn credential_error_of(config: &Config, me: &NodeConfig) -> Option<String>
     tokio::task::spawn_blocking(move || access::read(&config, Some(&me))).await.ok()?.err()
 }
 
-/// The kinds of the events that a reload logs.
+/// The kind of the event that reports an applied configuration.
 const APPLIED_EVENT_KIND: &str = "config-applied";
+/// The kind of the event that reports changed settings that need a restart.
 const NEEDS_RESTART_EVENT_KIND: &str = "config-waits";
+/// The kind of the event that reports a valid configuration that the running node cannot apply.
 const REFUSED_EVENT_KIND: &str = "config-refused";
+/// The kind of the event that reports an invalid configuration.
 const INVALID_EVENT_KIND: &str = "config-invalid";
 
 /// Joins all errors into one line.

@@ -32,7 +32,8 @@ pub struct Roles {
     pub proposer: Option<ProposerHandle>,
     /// Present in a learner.
     pub learner: Option<LearnerHandle>,
-    /// Present in a client and in a proposer.
+    /// The gateway, which forwards callers' requests to the cluster. Present in a client node and
+    /// in a proposer.
     pub gateway: Option<GatewayHandle>,
 }
 

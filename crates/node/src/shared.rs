@@ -37,8 +37,8 @@ use super::{Failure, gateway, proposer};
 /// A leader is no longer reported after this many election timeouts without a message from it.
 const ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES: u32 = 4;
 
-/// How long a read may still take on a node that cannot reach a leader. The read gets this chance
-/// because reads need no leader: they still work if only the proposers are down.
+/// How long a read may still take on a node that cannot reach a leader. Such a read is not refused
+/// at once, because reads need no leader: they still work if only the proposers are down.
 const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state that all tasks of one node share.
@@ -51,7 +51,7 @@ pub struct Shared {
     pub(super) settings: watch::Sender<Arc<Config>>,
     /// The configuration of this node.
     pub me: NodeConfig,
-    /// The nodes of this process.
+    /// The nodes that run in this process, and the resources that they share.
     pub neighbours: Arc<Neighbours>,
     /// The name and epoch of the cluster, which calls between nodes carry.
     pub cluster: ClusterId,
@@ -87,23 +87,24 @@ pub struct Shared {
     /// that file, the learner could help to form a new, empty cluster.
     #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
-    /// Set if this node has rejected the configuration file because the file no longer lists this
-    /// node. Holds the members that the file does list.
+    /// The members that the configuration file lists. Only set if this node has rejected that file
+    /// because the file no longer lists this node.
     pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
     #[doc(hidden)]
     pub life: SharedLife,
-    /// The names of nodes that the configuration may not list.
+    /// The last known names of nodes, including nodes that the configuration does not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
     pub(super) own_inboxes: OnceLock<OwnInboxes>,
     /// The highest ballot that this node has seen leading.
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
-    /// Whether this node's gateway is unable to reach a leader, and for how long.
+    /// Whether this node is unable to reach a leader to forward writes to, and for how long.
     pub(super) cut_off: watch::Sender<Break>,
-    /// The terms, as etcd's API reports them, that the learners have announced to this client node.
+    /// The current term, which etcd's API reports as a count of leaders. The learners announce it
+    /// to this client node.
     #[doc(hidden)]
     pub terms: watch::Sender<KnownTerms>,
     /// The newest epoch that this node has been in. The node's status report lists its members.
@@ -119,15 +120,18 @@ pub struct Shared {
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     last_heard_at: Instant,
-    /// Whether the same proposer has stayed leader, and took this new ballot only to change the
-    /// table of machines. That does not count as a change of leader.
+    /// Whether the previous leader took this new ballot itself, only to change the cluster's table
+    /// of machines. Such a ballot does not count as a change of leader.
     pub is_continued: bool,
 }
 
-/// The inboxes of the proposer and the gateway of this node.
+/// The inboxes of this node's proposer, and of its gateway, which forwards callers' requests to the
+/// cluster.
 #[derive(Debug)]
 pub(super) struct OwnInboxes {
+    /// The proposer's inbox, or `None` if this node has no proposer.
     pub(super) proposer: Option<mpsc::Sender<Input<ToProposer, proposer::Call>>>,
+    /// The gateway's inbox, or `None` if this node has no gateway.
     pub(super) gateway: Option<mpsc::Sender<Input<ToGateway, gateway::Call>>>,
 }
 
@@ -138,7 +142,7 @@ impl Shared {
         self.settings.borrow().clone()
     }
 
-    /// How long a call may take, unless its caller says otherwise: `client.timeout_ms`.
+    /// Returns the default timeout of a caller's request: the setting `client.timeout_ms`.
     #[must_use]
     pub fn client_timeout(&self) -> Duration {
         Duration::from_millis(self.settings.borrow().client.timeout_ms)
@@ -169,9 +173,10 @@ impl Shared {
         unlisted.map(|node| (self.name_of(node), node.get())).collect()
     }
 
-    /// Returns the address to dial for the node that gossip and links identify by `host` and
-    /// `port`. The two differ if the nodes of that machine share one peer port, because nothing
-    /// then listens at `port` itself.
+    /// Returns the address to dial for the node that is known as `host` and `port`.
+    ///
+    /// That is normally the same address. But if the nodes of a machine share one peer port, `port`
+    /// only identifies the node, and the shared port must be dialled.
     #[doc(hidden)]
     pub fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
@@ -299,8 +304,9 @@ impl Shared {
         self.leader.subscribe()
     }
 
-    /// Whether this node reaches no leader that works, neither directly nor through another node.
-    /// It then refuses new writes. Never true for acceptors and learners, which have no gateway.
+    /// Returns whether this node cannot reach a working leader, either directly or through another
+    /// node. The node then refuses new writes. Always `false` for acceptors and learners, which do
+    /// not forward writes.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.is_in_break(Break::Short)

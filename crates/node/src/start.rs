@@ -46,8 +46,11 @@ const STOP_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct PreparedNode {
     pub shared: Arc<Shared>,
+    /// The gossip service, which is not running yet, and the handle to it.
     gossip: (Prepared, GossipHandle),
+    /// The settings for accepting links from other nodes.
     inbound: InboundConfig,
+    /// Both ends of the channel that reports changes of the links, such as a link coming up.
     link_events: (mpsc::Sender<LinkEvent>, mpsc::Receiver<LinkEvent>),
 }
 

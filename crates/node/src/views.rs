@@ -1,4 +1,5 @@
-//! The parts of [`Shared`] that most services of the API need, without the rest.
+//! Narrow views of [`Shared`]. They give the API's services only the parts of a node's state that
+//! most of them need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl Settings {
         self.0.config()
     }
 
-    /// How long a call may take, unless its caller says otherwise.
+    /// Returns the timeout for a request whose caller has not specified one.
     #[must_use]
     pub fn client_timeout(&self) -> Duration {
         self.0.client_timeout()

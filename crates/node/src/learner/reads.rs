@@ -14,14 +14,17 @@ use super::read::{SHORT_RESPONSE_BYTES_MAX, link_read_reply};
 use super::{Asker, Task, TooManyReads};
 use crate::send_reply;
 
-/// How long a gateway's read is kept waiting. The gateway itself gives up much earlier.
+/// How long a read that another node has forwarded is kept waiting. That node itself gives up much
+/// earlier.
 const GATEWAY_READ_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The channel on which an HTTP handler receives the result of its read.
 type Reply<T> = oneshot::Sender<Result<T, TooManyReads>>;
 
 /// A read that waits until a quorum of acceptors confirms that the learner is up to date, or until
 /// an index is delivered.
 pub(super) struct WaitingRead {
+    /// What is read, and for whom.
     read: Read,
     /// When the read arrived.
     since: Instant,
@@ -178,8 +181,8 @@ impl Task {
 
     /// Returns whether the learner accepts reads that gateways send over their links.
     fn admits_link_reads(&self) -> bool {
-        // Use the published state: the learner may have caught up just now, but readers see its
-        // values only after they are published.
+        // Use the flag that was published to readers, not the learner's own. The learner may have
+        // caught up just now, but readers see its values only after they are published.
         let has_caught_up = *self.published.caught_up.borrow();
         Readiness { has_caught_up, ..self.learner.readiness() }.admit(ReadKind::OverLink).is_ok()
     }
@@ -246,7 +249,8 @@ impl Task {
         }
     }
 
-    /// Refuses a read. A gateway gets an empty reply, which makes it retry over HTTP.
+    /// Refuses a read. If another node has forwarded the read, that node gets an empty reply, which
+    /// makes it retry over HTTP.
     pub(super) fn decline_read(&mut self, asker: Asker) {
         match asker {
             Asker::Handler(reply) => send_reply(reply, Err(TooManyReads)),

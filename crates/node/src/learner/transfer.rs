@@ -17,9 +17,9 @@ use crate::inbox::Input;
 pub(super) struct Transfers {
     /// The learners for which a read is running. A repeated request from one of them is ignored.
     learners_being_served: BTreeSet<LearnerId>,
-    /// A thread that sends the current state to another learner borrows the stream that encodes
-    /// that state. This holds, by receiving learner, the channel on which the thread gives the
-    /// stream back.
+    /// The channels on which background threads return borrowed `StateStream`s, by receiving
+    /// learner. A thread borrows such a stream to encode this learner's current state for the other
+    /// learner.
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
 }
 

@@ -15,6 +15,7 @@ const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 pub(super) struct UnwrittenEntries {
     /// A new epoch, which must be written before the entries.
     pub(super) epoch: Option<Epoch>,
+    /// The entries that wait to be written, in slot order.
     pub(super) entries: Vec<Entry>,
 }
 

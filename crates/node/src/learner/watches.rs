@@ -39,10 +39,13 @@ pub struct HubChannel {
 
 /// The hub, which serves a learner's watches, and its channels to the client nodes.
 pub(super) struct Watches {
+    /// The state machine that tracks the watches, and decides which events each one gets.
     hub: Hub,
     /// The effects that `hub` has produced, and that are not carried out yet.
     out: Vec<Effect>,
+    /// The open channels to client nodes.
     channels: BTreeMap<ChannelId, ChannelSender>,
+    /// The id of the channel that was opened last.
     last_channel_id: ChannelId,
     /// Whether a watch needs more changes from the history than `CHANGES_PER_TURN` allows. The
     /// learner then continues on another thread, without that limit.
@@ -51,6 +54,7 @@ pub(super) struct Watches {
 
 /// The sending end of a channel that carries watch messages to a client node.
 struct ChannelSender {
+    /// Carries batches of watch messages to the client node.
     to: mpsc::Sender<Vec<FromHub>>,
     /// The messages that `flush_channels` will send as one batch.
     unsent_messages: Vec<FromHub>,
@@ -91,6 +95,7 @@ impl Watches {
         *self = Self { last_channel_id: self.last_channel_id, ..Self::new() };
     }
 
+    /// Returns when the watches next need to be served, if a timer is pending.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.hub.deadline()
     }

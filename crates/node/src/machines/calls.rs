@@ -29,7 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause between two attempts to find the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long to wait for the leader's response after the call's deadline has passed.
+/// How long to keep waiting for the leader's response after the deadline of a membership request
+/// has passed.
 const RESPONSE_WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,7 +51,8 @@ pub struct CallResponse {
 }
 
 impl CallResponse {
-    /// Whether the change may have happened, or may still happen, despite a refusal.
+    /// Returns whether the outcome is unknown: the result is an error, but the membership change
+    /// may have happened, or may still happen.
     #[must_use]
     pub const fn is_unknown(&self) -> bool {
         self.has_begun && matches!(self.result, Err(CallRefusal::NotLeader | CallRefusal::Timeout))
@@ -168,8 +170,8 @@ async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<
 /// Returns the fingerprint of the secret key with which the nodes authenticate each other, if the
 /// membership request `call` may expose that key outside the cluster.
 ///
-/// A removed machine keeps the key. And before `auth enable`, any caller can add or move a machine,
-/// and so obtain the key.
+/// A removed machine keeps its copy of the key. Also, until authentication is enabled, any caller
+/// can add a machine or change a machine's address, and so obtain the key.
 fn exposed_key_fingerprint(shared: &Shared, call: &MemberCall) -> Option<u32> {
     let guard = shared.access.guard();
     let is_exposed = match call {

@@ -1,8 +1,11 @@
 //! Exchanges epochs over HTTP with the machines to which there is no link.
 //!
-//! The other machines refuse links from a removed machine, so it learns of its removal from the
-//! response. A machine that has formed a second cluster refuses their links, so it learns of the
-//! original cluster from the request.
+//! This lets a machine find out why it has no links:
+//!
+//! - The members refuse links from a removed machine. That machine learns of its removal from the
+//!   epoch in their HTTP response.
+//! - A machine that has formed a second cluster by mistake refuses the members' links. It learns of
+//!   the original cluster from the epoch in their HTTP request.
 
 use futures_util::future::join_all;
 use paxosd_core::types::machines::Machine;
@@ -39,7 +42,8 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
 }
 
 /// Once a second, exchanges epochs over HTTP with the machines to which this node has no link.
-/// Returns at once if this node has its own ports, and does not share those of a machine.
+/// Returns at once on a standalone node, which listens on its own ports instead of a machine's
+/// shared ports.
 pub(super) async fn exchange_epochs_periodically(shared: &Shared) -> Option<()> {
     let own = shared.config().sharing_machine(&shared.me.name)?.number();
     loop {

@@ -1,7 +1,8 @@
 //! Admits a new machine that knows only its own address and some peers.
 //!
-//! The machine has no credentials yet. So a member calls it back at the address in its table entry,
-//! and checks that the process there knows the secret from the request.
+//! The machine has no credentials yet, so it puts a random secret into its request. A member then
+//! calls back the address that the table of machines lists for the new machine, and checks that the
+//! process there knows the secret.
 //!
 //! ```text
 //!  new machine                          any member                      leader
@@ -119,9 +120,9 @@ async fn verify_and_admit(
     if serde_json::from_slice(&callback.body).ok() != Some(proof(&request.secret)) {
         return Err(format!("another process answers at {to}"));
     }
-    // A machine that has run before and states its number is admitted without asking the leader.
-    // That is safe because numbers are never reused, and necessary because there may be no quorum
-    // without this machine.
+    // A machine that has run before, and that states its machine number, is admitted without asking
+    // the leader. That is safe because machine numbers are never reused. It is necessary because
+    // there may be no quorum without this machine.
     if let Some(member_table) =
         shared.member_table().filter(|_| request.number.is_some() && entry.has_started)
     {
@@ -148,9 +149,10 @@ async fn call_leader(shared: &Shared, call: MemberCall) -> Result<TableEpoch, St
     epoch.ok_or_else(|| "the leader has no table of machines".to_owned())
 }
 
-/// Sends the secret key with which the nodes authenticate each other to the new machine. This is
-/// needed only if the cluster was started with etcd's flags and has no TLS: a member that was added
-/// with etcd's tools has no token, so without TLS it has no credentials at all.
+/// Sends the new machine the secret key with which the nodes authenticate each other.
+///
+/// This is needed only if the cluster was started with etcd's flags and has no TLS. A member that
+/// was added with etcd's tools has no token, so without TLS it has no credentials at all.
 async fn send_node_key_if_needed(
     shared: &Shared,
     entry: &Entry,

@@ -179,7 +179,8 @@ async fn send_epoch(
     (!reply.status.is_server_error()).then_some(machine.number)
 }
 
-/// Checks whether `machine` responds at its new address, and if so, records that it has arrived.
+/// Checks whether `machine`, whose address is being changed, responds at the new address. If so,
+/// records that in this machine's copy of the table of machines.
 async fn probe_new_address(
     shared: &Shared,
     member_table: &LocalMemberTable,

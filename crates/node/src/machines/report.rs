@@ -76,6 +76,7 @@ pub(super) fn describe_table(member_table: &LocalMemberTable) -> String {
     format!("epoch {} has the machines {}", member_table.epoch().number(), machines.join(", "))
 }
 
+/// Returns how far the machine in `entry` is in becoming a voting member.
 fn membership_stage(member_table: &LocalMemberTable, entry: &Entry) -> MachineStage {
     if !entry.has_started {
         MachineStage::Unstarted

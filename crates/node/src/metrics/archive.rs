@@ -41,6 +41,7 @@ pub struct ArchiveMetrics {
     complete_as_of_s: Gauge<u64, AtomicU64>,
     /// The setting `backup.max_age_s`.
     pub max_age_s: Gauge<u64, AtomicU64>,
+    /// The newest progress report for each archive URL.
     reports: Arc<Mutex<ReportsByUrl>>,
     /// Reports up to this time, in milliseconds since 1970, are retired: they are ignored even if
     /// another learner gossips them again.
@@ -134,6 +135,8 @@ impl ArchiveMetrics {
         }
     }
 
+    /// Discards the progress reports dated `at_ms` or earlier, and ignores such reports from now
+    /// on.
     fn discard_reports_through(&self, at_ms: u64) {
         let mut reports = self.reports.lock();
         if self.reports_ignored_through_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {

@@ -10,6 +10,7 @@ type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 /// A gauge of the store: its name, its help text, and the function that computes its value.
 type StoreGauge = (&'static str, &'static str, fn(&KeyStore) -> u64);
 
+/// The gauges that describe the key-value store.
 const STORE_GAUGES: [StoreGauge; 9] = [
     ("keys", "Keys in the store", |it| it.count),
     ("leases", "Leases in the store", |it| it.leases),
@@ -26,9 +27,13 @@ const STORE_GAUGES: [StoreGauge; 9] = [
 /// disk.
 #[derive(Debug, Clone, Default)]
 pub struct CapacityGauges {
+    /// One gauge for each entry of `STORE_GAUGES`, in the same order.
     store: [Gauge; STORE_GAUGES.len()],
+    /// The free disk space, in bytes.
     disk_free: Gauge,
+    /// The size of the disk, in bytes.
     disk_size: Gauge,
+    /// The memory that the process may use, in bytes.
     memory: Gauge,
 }
 

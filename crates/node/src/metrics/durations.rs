@@ -1,5 +1,5 @@
-//! A histogram of durations whose buckets surveys can read, which the histogram of
-//! `prometheus_client` does not allow.
+//! A histogram of durations. Unlike the histogram of `prometheus_client`, it lets a node read the
+//! bucket counts, to include them in its status report.
 
 use std::fmt;
 use std::sync::{Arc, MutexGuard};
@@ -14,6 +14,7 @@ use prometheus_client::metrics::histogram::exponential_buckets;
 #[derive(Debug, Clone)]
 pub(super) struct DurationHistogram(Arc<Mutex<BucketCounts>>);
 
+/// The observations of a `DurationHistogram`.
 #[derive(Debug)]
 struct BucketCounts {
     /// The sum of all observed durations, in seconds.
@@ -71,6 +72,7 @@ impl EncodeMetric for DurationHistogram {
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSyncs(Arc<Mutex<SyncTimes>>);
 
+/// The times from which the current duration of a disk sync is estimated.
 #[derive(Debug, Default)]
 struct SyncTimes {
     last_two_durations: [Duration; 2],
@@ -87,12 +89,14 @@ impl LastSyncs {
     /// A running sync counts as hanging after this long. A shorter delay may be a single outlier.
     const HANGING_SYNC_AGE_MIN: Duration = Duration::from_secs(2);
 
+    /// Records the duration of a disk sync that has just ended.
     pub(super) fn observe(&self, took: Duration) {
         let mut last = self.0.lock();
         last.last_two_durations = [last.last_two_durations[1], took];
         last.ended_at = Some(Instant::now());
     }
 
+    /// Records when the running disk sync began. `None` means that no sync is running.
     pub(super) fn set_running_since(&self, since: Option<Instant>) {
         self.0.lock().running_since = since;
     }

@@ -11,6 +11,7 @@ use prometheus_client::registry::Registry;
 /// computes its value.
 type ReportGauge = (&'static str, &'static str, fn(&FileReport) -> u64);
 
+/// The gauges that are computed from a node's report on its files.
 const REPORT_GAUGES: [ReportGauge; 5] = [
     ("files_damaged", "Damaged files that wait for a repair", |report| {
         report.damaged_count.max((!report.is_sound()).into())
@@ -26,7 +27,9 @@ const REPORT_GAUGES: [ReportGauge; 5] = [
 /// The metrics of a node's files. They show 0 on a node that has no files.
 #[derive(Debug, Clone, Default)]
 pub struct FileMetrics {
+    /// One gauge for each entry of `REPORT_GAUGES`, in the same order.
     gauges: [Gauge<u64, AtomicU64>; REPORT_GAUGES.len()],
+    /// Counts the damaged files that were repaired.
     pub(crate) repaired: Counter,
 }
 

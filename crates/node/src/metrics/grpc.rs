@@ -50,6 +50,7 @@ impl GrpcBytes {
 #[derive(Debug, Clone)]
 pub struct GrpcMetrics {
     calls_started: Family<Labels<3>, Counter>,
+    /// Counts the finished calls, by method and status code.
     calls_handled: Family<Labels<4>, Counter>,
     call_durations: Family<Labels<3>, Histogram>,
 }
@@ -123,6 +124,7 @@ impl CountedCall {
         self.record_end(STATUS_CODE_NAMES.get(usize::from(number)).unwrap_or(&"Unknown"));
     }
 
+    /// Counts the call as finished with the gRPC status `code`.
     fn record_end(&mut self, code: &'static str) {
         let Some((metrics, rpc, begun)) = self.0.take() else { return };
         let labels @ [method, service, kind] = labels(rpc);
@@ -137,6 +139,7 @@ impl Drop for CountedCall {
     }
 }
 
+/// Returns the metric labels that identify the gRPC method `rpc`.
 fn labels(rpc: Rpc) -> Labels<3> {
     let path = rpc.grpc_path().trim_start_matches('/');
     let (service, method) = path.split_once('/').unwrap_or_default();

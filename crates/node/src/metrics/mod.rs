@@ -46,27 +46,33 @@ pub use self::network::RoundTrips;
 pub(crate) use self::traffic::Traffic;
 pub use self::watches::WatchMetrics;
 
+/// The labels of the counter of HTTP requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct HttpLabels {
     route: &'static str,
+    /// The HTTP status code of the response.
     code: u16,
 }
 
+/// The label of a counter that is split by the result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResultLabels {
     result: &'static str,
 }
 
+/// The label that names a queue in the gauge of queue lengths.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct QueueLabels {
     queue: &'static str,
 }
 
+/// The label that carries the digest of the configuration in use.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DigestLabels {
     digest: String,
 }
 
+/// The label that names a node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct NameLabels {
     name: String,
@@ -75,10 +81,13 @@ struct NameLabels {
 /// Metrics about the configuration file.
 #[derive(Debug, Clone, Default)]
 struct ConfigMetrics {
+    /// Counts the changes of the configuration file, by whether they were applied or rejected.
     reloads: Family<ResultLabels, Counter>,
     settings_awaiting_restart: Gauge,
     /// Whether the node has rejected the changed configuration file: 1 or 0.
     is_file_refused: Gauge,
+    /// How many acceptors and learners the configuration file adds or removes, and the cluster has
+    /// not added or removed yet.
     pending_member_changes: Gauge,
     /// An info metric whose label is the digest of the configuration in use.
     running_digest: Family<DigestLabels, Gauge>,
@@ -91,33 +100,45 @@ struct ConfigMetrics {
 pub struct Metrics {
     registry: Arc<Registry>,
     http_requests: Family<HttpLabels, Counter>,
+    /// Counts the commands (writes) by their outcome.
     command_outcomes: Family<ResultLabels, Counter>,
+    /// The latency of the writes that were applied.
     commit_durations: DurationHistogram,
+    /// How long reads waited until they could be served.
     read_wait_durations: DurationHistogram,
     /// How long the journal takes to handle, write and sync one batch of requests or entries.
     journal_turn_durations: DurationHistogram,
+    /// How long the disk syncs of the journal took.
     disk_sync_durations: DurationHistogram,
+    /// The durations of the last two disk syncs, and the start of the running sync.
     last_syncs: LastSyncs,
     /// The round-trip times from this proposer to the acceptors.
     round_trips: RoundTrips,
-    /// How long the gateway's writes in flight take. `None` unless further writes wait behind them.
+    /// How long the writes that this node has forwarded to the leader take. `None` unless further
+    /// writes are queued behind them.
     write_backlog_duration: watch::Sender<Option<Duration>>,
     /// How many requests or entries share one sync of the journal.
     records_per_journal_turn: Histogram,
+    /// Counts the messages that were dropped because their link was down or full.
     dropped_messages: Counter,
     /// Counts writes of keys that were not applied again, because of their idempotency key.
     deduplicated_key_writes: Counter,
     leader_changes: Counter,
     watches: WatchMetrics,
+    /// The progress of the continuous backups of the log.
     archive: ArchiveMetrics,
     config: ConfigMetrics,
+    /// The gauges that are set just before each scrape.
     gauges: Gauges,
+    /// The sizes of the key-value store, the disk and the memory.
     capacity: CapacityGauges,
+    /// The metrics of damaged files and a full disk.
     files: FileMetrics,
     grpc: GrpcMetrics,
 }
 
-/// The name of the certificate expiry metric. It is a constant because `brief` registers it too.
+/// The name of the certificate expiry metric. It is a constant because `Metrics::brief` registers
+/// the metric too.
 const CERTIFICATE_EXPIRY_METRIC: &str = "certificate_expiry_timestamp_seconds";
 
 /// Gauges that are set just before each scrape of `/metrics`.
@@ -184,17 +205,19 @@ pub struct Gauges {
     /// The version of this node's copy of the user table.
     #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
-    /// How many refused processes claim the id of an existing node.
+    /// How many processes are refused because they claim the id of an existing node.
     duplicate_processes: Gauge,
     /// The number of acceptors. Only the leader reports it.
     acceptors: Gauge,
     /// How many acceptors do not vote, or do not respond to the leader.
     acceptors_missing: Gauge,
+    /// The length of each queue, by the queue's name.
     queue_depths: Family<QueueLabels, Gauge>,
     /// How many other nodes gossip knows.
     members: Gauge,
     /// How many of the other nodes are up, according to gossip.
     members_alive: Gauge,
+    /// For each other configured node, whether it is up: 1 or 0.
     nodes_alive: Family<NameLabels, Gauge>,
 }
 
@@ -355,9 +378,9 @@ impl Metrics {
         &self.round_trips
     }
 
-    /// How long the gateway's writes in flight are expected to take, or `None` unless further
-    /// writes are held back behind them. The value is updated whenever the gateway reports its
-    /// status.
+    /// How long the writes that this node has forwarded to the leader are expected to take. `None`
+    /// unless further writes are queued behind them. The value is updated whenever the gateway,
+    /// which forwards the writes, reports its status.
     #[doc(hidden)]
     #[must_use]
     pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {
@@ -444,8 +467,8 @@ impl Metrics {
         }
     }
 
-    /// Sets how many acceptors the leader has, and how many of them are missing. Both are 0 on
-    /// every other node.
+    /// Sets the total number of acceptors, and how many of them do not vote or do not respond. Only
+    /// the leader reports these numbers: both are 0 on every other node.
     pub fn acceptors(&self, all: usize, missing: usize) {
         set_gauge(&self.gauges.acceptors, all);
         set_gauge(&self.gauges.acceptors_missing, missing);

@@ -12,6 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::watch;
 
+/// Collects the network metrics at each scrape.
 #[derive(Debug)]
 pub(super) struct NetworkMetrics(pub(super) RoundTrips);
 
@@ -20,6 +21,7 @@ pub(super) struct NetworkMetrics(pub(super) RoundTrips);
 pub struct RoundTrips(watch::Sender<BTreeMap<String, Duration>>);
 
 impl RoundTrips {
+    /// Replaces all round-trip times with `all`, which pairs each with an acceptor's name.
     pub(crate) fn set(&self, all: impl Iterator<Item = (String, Duration)>) {
         self.0.send_replace(all.collect());
     }

@@ -1,4 +1,5 @@
-//! Counts the traffic of a process with the other members, under etcd's names.
+//! Counts the network traffic between this process and the other members, with the metric names
+//! that etcd uses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(crate) struct TrafficCounts {
 pub(crate) struct Traffic {
     /// The traffic with each other node. Locked only briefly, to update or copy the counts.
     by_node: Mutex<BTreeMap<NodeId, TrafficCounts>>,
+    /// The round-trip times to each other member, in seconds.
     round_trips: FamilyByMember<Histogram>,
 }
 
@@ -44,6 +46,7 @@ impl Traffic {
         add(self.by_node.lock().entry(node).or_default());
     }
 
+    /// Records a round-trip time to the node `to`, unless that node runs in this process.
     pub(crate) fn on_round_trip(&self, shared: &Shared, to: NodeId, took: Duration) {
         if let Some(member) = remote_member_id(shared, to) {
             self.round_trips.get_or_create(&[("To", member)]).observe(took.as_secs_f64());

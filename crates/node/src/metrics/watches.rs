@@ -6,6 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+/// The label that says why a watch or stream was closed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabels {
     reason: &'static str,
@@ -17,6 +18,7 @@ pub struct WatchMetrics {
     watch_count: Gauge,
     /// How many watches are behind, and still read older revisions from the history.
     catching_up: Gauge,
+    /// Counts the watches and streams that were closed without their caller cancelling them.
     ended_by_reason: Family<ReasonLabels, Counter>,
 }
 

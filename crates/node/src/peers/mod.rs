@@ -59,8 +59,8 @@ impl Directory {
         self.with_role(Role::Learner).map(|peer| LearnerId(peer.id)).collect()
     }
 
-    /// Returns the nodes that have a gateway, and so accept requests from callers: client nodes and
-    /// proposers.
+    /// Returns the nodes that accept requests from callers, and forward them to the cluster: client
+    /// nodes and proposers.
     #[must_use]
     pub fn gateways(&self) -> BTreeSet<NodeId> {
         let is_gateway = |peer: &&Peer| matches!(peer.role, Role::Client | Role::Proposer);
@@ -72,6 +72,7 @@ impl Directory {
 #[derive(Debug, Clone)]
 pub struct Peers {
     me: NodeId,
+    /// The network links to the nodes in other processes.
     links: Arc<Links>,
     /// The nodes of this process, which receive messages in memory instead of over a link.
     neighbours: Arc<Neighbours>,

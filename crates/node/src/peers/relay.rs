@@ -23,6 +23,7 @@ use crate::wakeups::{Wakeup, Wakeups};
 #[derive(Debug)]
 pub(crate) struct Relay {
     clock: Clock,
+    /// Decides which nodes are reached through a relay, and through which one.
     router: Mutex<RelayRouter>,
     /// Whether any node is currently reached through a relay. While this is false, most messages
     /// skip the lock on `router`.
@@ -87,6 +88,8 @@ pub(crate) fn start(shared: &Arc<Shared>) {
     shared.tracker.spawn(run(shared.clone()));
 }
 
+/// Runs the relay timers, and passes changes of the peers and of the election timeout to the
+/// router.
 async fn run(shared: Arc<Shared>) {
     let _guard = shared.failed.on_panic("relay");
     let mut wakeups = Wakeups::new(&shared);

@@ -19,8 +19,8 @@ use crate::clock::sleep_until_next_second;
 use crate::gossip::{Call, GossipHandle};
 use crate::{Roles, Shared};
 
-/// The gossip key under which a proposer publishes the leader's ballot, if the proposer's
-/// configuration file no longer lists that leader.
+/// A gossip key. A proposer sets it to the leader's ballot to announce that its own configuration
+/// file no longer lists that leader.
 const REMOVED_LEADER_KEY: &str = "file_removes";
 
 /// The event kind for log entries about a member change that the configuration file requests.
@@ -56,8 +56,8 @@ pub async fn plan(
     file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))
 }
 
-/// Describes `plan` for operators. Returns `None` if the plan changes no member, and does not wait
-/// for other proposers to confirm the configuration file.
+/// Describes the member change in `plan` for operators. Returns `None` if there is nothing to show:
+/// no member is added or removed, and no confirmation from another proposer is outstanding.
 #[doc(hidden)]
 pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(epoch);
@@ -138,8 +138,8 @@ async fn watch_edits(shared: &Shared, proposer: &ProposerHandle, gossip: &Gossip
     }
 }
 
-/// Hands over leadership to a proposer whose configuration file no longer lists this leader. A
-/// leader cannot apply its own removal, so its successor must.
+/// Hands over leadership if another proposer's configuration file no longer lists this leader. A
+/// leader cannot apply its own removal, so that proposer takes over and applies it.
 async fn hand_over_if_removed(
     shared: &Shared,
     proposer: &ProposerHandle,

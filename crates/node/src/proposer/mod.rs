@@ -53,7 +53,8 @@ pub enum Call {
     Machines(Box<Calling>, oneshot::Sender<PolledCall>),
 }
 
-/// A request to change the members after it was polled, and its result if it has ended.
+/// The outcome of polling a request to change the members: the request itself, handed back, and its
+/// result if it has ended.
 type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 
 /// A handle to the proposer's task.
@@ -142,7 +143,9 @@ const INPUTS_PER_TURN: usize = 256;
 /// The state of the proposer's task, which drives the pure `Proposer` and carries out its effects.
 struct Task {
     shared: Arc<Shared>,
+    /// The proposer's state machine, which does no I/O.
     proposer: Proposer,
+    /// The effects that `proposer` has produced, and that are not carried out yet.
     pending_effects: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
@@ -300,6 +303,7 @@ impl Task {
         }
     }
 
+    /// Passes the settings and the node list of `config` to the proposer.
     fn set_settings(&mut self, config: &Config) {
         self.edits.follow(file::listed_members(config), self.proposer.formed());
         self.proposer.set_file(config.listing());
@@ -316,6 +320,7 @@ impl Task {
         self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 
+    /// Tells the proposer which other nodes are currently known, by role.
     fn set_peers(&mut self) {
         let directory = self.shared.peers.directory();
         let directory = directory.borrow();

@@ -30,11 +30,13 @@ pub struct Entry {
     pub id: u64,
     /// When the event happened, in milliseconds since 1970.
     pub at_ms: u64,
+    /// What has happened.
     content: Content,
     /// The names of the nodes, for formatting the event's text.
     names: Arc<Names>,
 }
 
+/// What an event in the ring buffer says: a step of the protocol, or a note in free text.
 #[derive(Debug, Clone)]
 enum Content {
     /// An event of the protocol. For a delivery, the second field says what the slot has written.
@@ -53,12 +55,14 @@ pub struct EventLine {
     seq: u64,
     /// When the event happened, in RFC 3339 format.
     at: String,
+    /// The kind of the event, such as `accept` or `deliver`.
     kind: &'static str,
     ballot: Option<u64>,
     slot: Option<u64>,
     /// The id of the other node that the event concerns.
     peer: Option<u8>,
-    /// For a delivery, the highest index that the learner has delivered.
+    /// For the delivery of a slot, the highest index in the list of values that the learner has
+    /// delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     /// For the delivery of a slot, how many values the slot has appended to the list of values.
@@ -68,6 +72,7 @@ pub struct EventLine {
     /// store.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
+    /// A description of the event, for people.
     text: String,
 }
 
@@ -111,6 +116,7 @@ impl Entry {
         }
     }
 
+    /// Describes `event` for people. For the delivery of a slot, `written` adds the changed keys.
     fn text(&self, event: &Event, written: Option<&SlotWrites>) -> String {
         let described = event.describe(&self.names);
         match (written, event.slot()) {
@@ -130,9 +136,11 @@ impl Entry {
 #[derive(Debug, Clone)]
 pub struct Ring {
     clock: Clock,
+    /// The buffered events, which all clones of this value share.
     inner: Arc<SharedRingState>,
 }
 
+/// The state that all clones of a `Ring` share.
 #[derive(Debug)]
 struct SharedRingState {
     /// Locked only to add or copy events, never across an await.
@@ -145,6 +153,7 @@ struct SharedRingState {
     id_offset: u64,
 }
 
+/// The buffered events, and the counters that decide which events are kept.
 #[derive(Debug)]
 struct RingState {
     /// The events, each with its `seq` and its time in milliseconds since 1970.
@@ -245,8 +254,9 @@ impl Ring {
         self.push(Content::Protocol(event, Some(SlotWrites::by(delivered))));
     }
 
-    /// Inspects a request to an acceptor. If it proposes a slot that only advances the lease clock,
-    /// that slot's events are hidden. Call this for each request before adding its events.
+    /// Inspects a request to an acceptor. If the request proposes a slot that only advances the
+    /// clock by which leases expire, that slot's events are hidden. Call this for each request
+    /// before adding its events.
     pub(super) fn observe_request(&self, request: &ToAcceptor) {
         if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
             self.hide_slot_if_only_ticks(*slot, *ballot, batch);
@@ -315,6 +325,8 @@ impl Ring {
         self.inner.newest_seq.subscribe()
     }
 
+    /// Adds an event to the buffer, and notifies the subscribers. Drops a routine event if its slot
+    /// only advances the lease clock, or is left out by the sampling.
     fn push(&self, content: Content) {
         let at_ms = self.clock.unix_ms();
         let mut state = self.inner.state.lock();
@@ -343,6 +355,7 @@ impl Ring {
 }
 
 impl RingState {
+    /// Converts a buffered event into an `Entry` for a reader.
     fn entry(&self, id_offset: u64, (seq, at_ms, content): &(u64, u64, Content)) -> Entry {
         let names = Arc::clone(&self.names);
         Entry { seq: *seq, id: id_offset + seq, at_ms: *at_ms, content: content.clone(), names }

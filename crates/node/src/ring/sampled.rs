@@ -1,4 +1,4 @@
-//! Selects events of some slots only, for pages that watch a busy cluster.
+//! Selects the events of only a sample of the slots, for web pages that show a busy cluster live.
 
 use paxosd_core::types::Slot;
 

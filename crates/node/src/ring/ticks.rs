@@ -16,13 +16,14 @@ pub(super) struct LeaseTickSlots {
     /// The slots that only advance the lease clock. Each is stored with its ballot, because another
     /// leader may propose something else in the same slot.
     recent_slots: VecDeque<(Slot, Ballot)>,
-    /// The highest slot whose vote was shown as an event, if the acceptor has not trimmed that slot
-    /// yet. While this is `None`, trimming the journal removes only hidden slots, so the trim event
-    /// is hidden too.
+    /// The highest slot that is still in the acceptor's journal, and whose vote was shown as an
+    /// event. `None` means that a trim of the journal removes only slots with hidden events, so the
+    /// trim's own event is hidden too.
     highest_shown_untrimmed_slot: Option<Slot>,
 }
 
 impl LeaseTickSlots {
+    /// Remembers that the proposal for `slot` in `ballot` only advances the lease clock.
     pub(super) fn add(&mut self, slot: Slot, ballot: Ballot) {
         if self.recent_slots.back() == Some(&(slot, ballot)) {
             return;

@@ -1,4 +1,5 @@
-//! What a delivered slot has written, for the event of its delivery.
+//! Summarizes which values and keys a slot has written, for the log event that reports the slot's
+//! delivery.
 
 use std::fmt;
 
@@ -8,24 +9,26 @@ use paxosd_core::types::Revision;
 /// How many bytes of a key are shown in the event that describes a delivered slot.
 const SHOWN_KEY_BYTES_MAX: usize = 48;
 
-/// A summary of the list values and the keys that a slot has written.
+/// A summary of what a slot has written: values that it appended to the list, and changed keys.
 #[derive(Debug, Clone)]
 pub(super) struct SlotWrites {
     /// How many values the slot has appended to the list.
     pub(super) values: u64,
+    /// The slot's changes to the key-value store, or `None` if it has changed no key.
     pub(super) keys: Option<Box<ChangedKeys>>,
 }
 
 /// The changes of keys in a slot.
 #[derive(Debug, Clone)]
 pub(super) struct ChangedKeys {
-    /// The revision after the slot.
+    /// The revision of the key-value store after the slot.
     pub(super) revision: Revision,
     /// How many changes of keys the slot has made.
     count: usize,
     /// The beginning of the first changed key. It is a copy, because a reference would keep the
     /// key's value in memory for as long as the event is buffered.
     first_key_prefix: Vec<u8>,
+    /// Whether the slot's first change has deleted its key, instead of writing it.
     is_first_change_deletion: bool,
 }
 

@@ -33,6 +33,7 @@ pub(super) struct LogLineQueue {
     all_written: Condvar,
 }
 
+/// The contents of a `LogLineQueue`, guarded by its lock.
 #[derive(Debug, Default)]
 struct State {
     /// The queued lines, each complete.
@@ -79,6 +80,7 @@ impl LogLineQueue {
         drop(self.all_written.wait_timeout_while(self.state.lock(), timeout, is_busy));
     }
 
+    /// The writer thread's main loop, which writes the queued lines to `to`.
     fn run(&self, mut to: impl Write) {
         loop {
             match self.wait_for_next_action() {

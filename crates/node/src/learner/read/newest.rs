@@ -15,7 +15,7 @@ const SCANNED_LOG_BYTES_MAX: usize = 256 << 20;
 pub struct Wanted {
     /// The lowest index to consider.
     pub from: Index,
-    /// If set, only values that this gateway submitted match.
+    /// If set, only values that were written through this node match.
     pub origin: Option<NodeId>,
     /// The maximum number of values to return.
     pub count_max: usize,
@@ -26,6 +26,7 @@ pub struct Wanted {
 /// The state of a search, which moves backwards through the log one section at a time.
 #[derive(Debug)]
 pub(super) struct NewestValuesSearch {
+    /// The filter and the limits of this search.
     wanted: Wanted,
     /// The values found so far, oldest first.
     pub(super) values: VecDeque<ValueAt>,
@@ -42,6 +43,7 @@ pub(super) struct NewestValuesSearch {
 pub(super) struct LogSectionValues<'a> {
     /// The search to which these values will be added.
     newest: &'a mut NewestValuesSearch,
+    /// The matching values of this section of the log, oldest first.
     values: VecDeque<ValueAt>,
     /// The total size of `values`.
     bytes: usize,

@@ -1,4 +1,5 @@
-//! Collects the replies to short reads, so that each gateway gets several in one message.
+//! Collects the replies to short reads, so that all replies for the same node are sent in one
+//! message.
 
 use std::collections::BTreeMap;
 

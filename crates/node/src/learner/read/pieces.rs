@@ -25,16 +25,19 @@ pub struct PieceBudget(Arc<MemoryBudget>);
 /// only after the socket has taken the previous piece.
 #[derive(Debug)]
 pub struct Caller {
+    /// The memory for unsent pieces of responses, shared with all other readers of the learner.
     budget: Arc<MemoryBudget>,
+    /// A semaphore with one permit, which is held until the current piece is sent or dropped.
     one_piece_at_a_time: Arc<Semaphore>,
 }
 
 /// The permission to produce the next piece of a response, and the memory for that piece.
 #[derive(Debug)]
 pub(super) struct PiecePermit {
+    /// Keeps the reader from producing another piece while this one is unsent.
     _one_piece_permit: OwnedSemaphorePermit,
-    /// The piece's memory permit. A short piece has none, because one short piece per connection is
-    /// negligible.
+    /// The memory reserved for this piece of the response. Nothing is reserved for a short piece,
+    /// because one short piece per connection is negligible.
     permit: Option<OwnedPermit>,
 }
 
@@ -45,7 +48,8 @@ impl Default for PieceBudget {
 }
 
 impl PieceBudget {
-    /// Creates a reader that draws on this budget.
+    /// Creates the flow control for one reader of a long response. The reader's pieces take their
+    /// memory from this budget.
     #[must_use]
     pub fn caller(&self) -> Caller {
         Caller { budget: self.0.clone(), one_piece_at_a_time: Arc::new(Semaphore::new(1)) }

@@ -8,8 +8,8 @@ use paxosd_core::types::{CommandId, Index};
 use crate::learner::{Call, LearnerHandle};
 
 impl LearnerHandle {
-    /// Searches the log for the command with the request id `id`, and returns what that proves
-    /// about the command's outcome. Returns `None` if the node is stopping.
+    /// Searches the log for the command with the request id `id`, to settle whether that command
+    /// was applied. Returns `None` if the node is stopping.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.

@@ -24,10 +24,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The newest delivered entries, oldest first.
 ///
-/// While effects are carried out, the pure learner is ahead of this buffer: its deliveries are
-/// added here one at a time, and reads are served in between. So a response must use this buffer's
-/// delivered index, never the learner's. Otherwise it could name indices whose values are not
-/// available yet.
+/// The learner's state machine may be ahead of this buffer: its deliveries are added here one at a
+/// time, and reads are served in between. So a response must use this buffer's delivered index,
+/// never the learner's. Otherwise it could name indices whose values are not available yet.
 #[derive(Debug)]
 pub(in crate::learner) struct Tail {
     entries: VecDeque<Arc<StoredEntry>>,

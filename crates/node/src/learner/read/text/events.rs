@@ -32,6 +32,7 @@ pub struct Selection {
 /// The state of a response that contains only selected events.
 #[derive(Debug, Clone)]
 pub(super) struct EventFilter {
+    /// Which events the reader has requested.
     wanted: Selection,
     /// For a paginated response, the reader's starting position and the list's highest delivered
     /// index. `None` for a stream.
@@ -105,8 +106,8 @@ impl Text {
         let from = self.next_index;
         let Selection { names, limit, has_values } = &filter.wanted;
         for (name, value) in entry.events_in(names, self.rest()) {
-            // Some indices are missing. End this chunk of the response. Locating the values for the
-            // next chunk will reveal why they are missing.
+            // The indices before this value have no values, so end this chunk of the response here.
+            // The reason for the gap is found when the next chunk is prepared.
             if value.index != self.next_index {
                 return false;
             }

@@ -24,6 +24,7 @@ const VALUE_OVERHEAD_BYTES: usize = 512;
 /// call `LearnerHandle::piece` until [`is_whole`](Self::is_whole) returns `true`.
 #[derive(Debug, Clone)]
 pub struct Text {
+    /// How each value is written.
     form: ValueFormat,
     /// The text before the first value. `None` once it is written.
     unwritten_prefix: Option<&'static str>,
@@ -58,12 +59,15 @@ enum ValueFormat {
 /// The metadata of a value, apart from its index.
 #[derive(Debug, Serialize)]
 pub struct Origin {
+    /// The slot in which the value was chosen.
     slot: u64,
     /// The number of the ballot in which the value was chosen.
     proposal_number: u64,
+    /// The id of the request that wrote the value.
     request_id: String,
     /// The id of the node that received the write request.
     client_id: u8,
+    /// When a learner delivered the value, in UTC.
     timestamp: String,
 }
 
@@ -220,8 +224,8 @@ impl Text {
         false
     }
 
-    /// Appends the text after the last value. For a page with a `history`, adds that field and the
-    /// last request id.
+    /// Appends the text that follows the last value. If `self.history` is set, inserts the JSON
+    /// fields `history` and `last_request_id` before the closing brace.
     fn write_suffix(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
         let tail = self.unwritten_suffix.take().unwrap_or_default();
         let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
@@ -273,18 +277,21 @@ impl Text {
         self.next_value_bytes_written == json.len()
     }
 
+    /// Appends the text that precedes `value`: a comma in an array, or else its index and field
+    /// name.
     fn write_value_prefix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
         let index = value.index;
         let before = match self.form {
             ValueFormat::Item { first } if first == index => return,
             ValueFormat::Item { .. } => return piece.push(b','),
-            // `self.unwritten_prefix` has already written the opening brace.
+            // The opening brace was already written, as the prefix of the whole response.
             ValueFormat::Object => format!("\"index\":{index},\"value\":"),
             ValueFormat::Event => format!("id: {index}\ndata: {{\"index\":{index},\"value\":"),
         };
         piece.extend_from_slice(before.as_bytes());
     }
 
+    /// Appends the metadata that follows `value`. An element of an array has none.
     fn write_value_suffix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
         if let ValueFormat::Item { .. } = self.form {
             return;
