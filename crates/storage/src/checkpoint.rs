@@ -16,9 +16,11 @@ use super::durable::{Replacement, link_or_copy, sync_directory};
 use super::parallel_decode::decode_in_parallel;
 use super::{DiskError, free_bytes};
 
+/// The name of the checkpoint file in a learner's directory.
 pub(super) const FILE_NAME: &str = "checkpoint";
 /// The temporary name of a checkpoint while it is being written.
 const DRAFT_FILE: &str = "checkpoint.tmp";
+/// The first bytes of a checkpoint file, which identify its format.
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
 /// Size of the file header in bytes: the magic number, then a CRC32C of the encoded state.
@@ -31,9 +33,8 @@ pub(super) const READ_CHUNK_BYTES: usize = 1 << 20;
 /// would occupy the disk for a long time, and delay the syncs of the log.
 pub(super) const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
 
-/// A learner's only snapshot starts as a hard link to the checkpoint. Up to this size in bytes,
-/// `replace_hard_link_with_copy` turns it into a separate copy. A larger snapshot remains a hard
-/// link.
+/// The maximum size in bytes of a snapshot that `replace_hard_link_with_copy` copies. A learner's
+/// only snapshot starts as a hard link to the checkpoint, and a larger one stays that way.
 const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 
 /// A new checkpoint that is being written under a temporary name.
@@ -42,6 +43,7 @@ const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 /// file and leaves the current checkpoint unchanged.
 #[derive(Debug)]
 pub(super) struct CheckpointDraft {
+    /// The file that is being written, and that will replace the current checkpoint.
     temporary_file: Replacement,
     /// The CRC32C of the state written so far.
     crc: u32,
@@ -105,6 +107,7 @@ pub(super) fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::from_le_bytes(*crc), rest))
 }
 
+/// Returns the header of a checkpoint file: the magic number, then the checksum `crc`.
 fn encode_header(crc: u32) -> Vec<u8> {
     [&MAGIC[..], &crc.to_le_bytes()].concat()
 }

@@ -50,8 +50,9 @@ pub(super) struct Writer {
 
 /// A block-aligned buffer for direct I/O.
 ///
-/// After a write, the buffer keeps the last two blocks. The journal ends each write with zeros that
-/// its next write overwrites, so the next write can begin in either of these blocks.
+/// After a write, the buffer keeps the last two blocks, because the next write can begin in either
+/// of them. That is because the journal follows each batch with some zeros, and its next write
+/// starts where those zeros began.
 struct AlignedBuffer {
     /// The block size in bytes.
     block: usize,
@@ -72,6 +73,7 @@ impl Writer {
         }
     }
 
+    /// Opens the file for writes through the page cache.
     fn open_cached(path: &Path, end: u64) -> io::Result<Self> {
         let file = File::options().write(true).open(path)?;
         Ok(Self {
@@ -83,6 +85,7 @@ impl Writer {
         })
     }
 
+    /// Opens the file for direct I/O, or for writes through the page cache if that is impossible.
     fn open_direct(path: &Path, end: u64) -> io::Result<Self> {
         // Direct I/O writes whole blocks. If `end` lies within a block, writing that block would
         // overwrite the trailer after `end`, which marks the segment file as complete.
@@ -157,6 +160,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Returns whether writes bypass the page cache.
     #[cfg(test)]
     pub(super) const fn is_direct(&self) -> bool {
         self.buffer.is_some()

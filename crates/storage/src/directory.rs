@@ -33,6 +33,7 @@ const LOCK_FILE: &str = "lock";
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
+    /// The cluster, id and role of the node that owns the directory.
     identity: Identity,
     /// The storage id from `identity.json`: a random id that was chosen when the directory was
     /// created.
@@ -41,11 +42,12 @@ pub struct Directory {
     shared_storage_id: Arc<Mutex<StorageId>>,
     /// Whether the directory was missing or empty when it was opened.
     is_new: bool,
+    /// Reads the directory's segments and value files, from any thread.
     reader: Reader,
     /// The checkpoint that is being written, if any.
     pub(super) draft: Option<CheckpointDraft>,
-    /// Whether to skip the separate copy that is normally made of a learner's only snapshot. The
-    /// snapshot then stays a hard link to the checkpoint.
+    /// Whether a learner's only snapshot may stay a hard link to the checkpoint. Normally the link
+    /// is replaced with a real copy, so that one bad sector cannot destroy both files.
     pub(super) keeps_snapshot_as_hard_link: bool,
     /// The locked lock file, which keeps other processes out of the directory.
     lock: Arc<File>,
@@ -211,9 +213,9 @@ impl Directory {
         Snapshots::of(&self.path)
     }
 
-    /// Tells `log` about the other files in this directory that belong to it: the `start` file,
-    /// which records where the log begins, the snapshots, and the files with old list values. `log`
-    /// must just have been opened on this directory's segments.
+    /// Completes the opening of a learner's `log`, which must just have been opened on this
+    /// directory's segments. Tells `log` about its other files: the `start` file, which records
+    /// where the log begins, the snapshots, and the files that keep the values from deleted slots.
     ///
     /// # Errors
     /// When a file that the log needs is missing or damaged.

@@ -17,10 +17,11 @@ use uuid::Uuid;
 
 use super::DiskError;
 
-/// In a directory that other processes may write, a temporary file is named
-/// `TARGET.new-RANDOM.part`. Without the `.new-`, another backup with a date in its name could be
-/// mistaken for a temporary file with eight random digits.
+/// Part of the name `TARGET.new-RANDOM.part`, which a temporary file gets in a directory that other
+/// processes may write. `RANDOM` has eight digits, like a date. So without this infix, the file of
+/// another backup with a date in its name could be mistaken for a temporary file of `TARGET`.
 const TEMPORARY_INFIX: &str = ".new-";
+/// The end of the name of a temporary file.
 const TEMPORARY_SUFFIX: &str = ".part";
 
 /// The longest file name on most file systems, in bytes.
@@ -39,6 +40,7 @@ pub struct Replacement {
     /// The temporary file. To read the contents back, use this handle: on SMB, its lock blocks
     /// other handles.
     pub file: File,
+    /// The file's temporary and final paths. Dropping this deletes the temporary file.
     name: TemporaryName,
 }
 
@@ -145,6 +147,8 @@ impl Replacement {
         Ok(new)
     }
 
+    /// Creates the temporary file `path` with the permissions `mode`, as a replacement for
+    /// `target`.
     fn create(target: &Path, path: PathBuf, mode: u32) -> io::Result<Self> {
         // Do not reuse a file left by a crash. It may have other permissions, or be a hard link to
         // a snapshot, which writing would destroy.

@@ -21,6 +21,7 @@ const NAME_PREFIX: &str = "newest-segment-";
 /// reveals a journal that has lost its end.
 #[derive(Debug)]
 pub(super) struct EndMarker {
+    /// The node's directory, which contains the marker file.
     dir: PathBuf,
     /// The position in the marker's name. `None` if there is no marker file.
     end: Option<Position>,
@@ -52,6 +53,7 @@ impl EndMarker {
         Ok(())
     }
 
+    /// Returns the journal position that the marker records, or `None` if there is no marker file.
     pub(super) const fn end(&self) -> Option<Position> {
         self.end
     }

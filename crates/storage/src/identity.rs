@@ -61,6 +61,7 @@ struct IdentityFile {
     /// The version of this file's layout.
     format: u32,
     cluster: String,
+    /// The node's id.
     node: u64,
     role: String,
     /// The directory's storage id, a random UUID.
@@ -78,6 +79,7 @@ struct FormatOnly {
 }
 
 impl IdentityFile {
+    /// Computes the value for the `check` field from the other fields.
     fn checksum(&self) -> u32 {
         let Self { format, cluster, node, role, storage, check: _ } = self;
         crc32c::crc32c(format!("{format}\n{cluster}\n{node}\n{role}\n{storage}").as_bytes())
@@ -199,8 +201,8 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
     let text = text.unwrap_or_default();
     let is_other_format = serde_json::from_slice(&text)
         .is_ok_and(|FormatOnly { format }| format != IDENTITY_FILE_VERSION);
-    // If the checksum is right once our own version number is put in, the file has our layout, and
-    // only its version field is corrupt.
+    // An unknown version number may just be corruption. That is the case if the stored checksum
+    // matches after the number is replaced with `IDENTITY_FILE_VERSION`.
     let is_only_format_corrupt = |stored: IdentityFile| {
         stored.check == IdentityFile { format: IDENTITY_FILE_VERSION, ..stored }.checksum()
     };

@@ -13,18 +13,20 @@ use super::DiskError;
 use super::checkpoint::SYNC_INTERVAL_BYTES;
 use super::durable::remove;
 
+/// The name under which the file for an incoming snapshot is created, and then unlinked at once.
 const TEMPORARY_FILE_NAME: &str = "incoming";
 
 /// Disk space is freed in multiples of this many bytes.
 const HOLE_PUNCH_UNIT_BYTES: u64 = 256 << 10;
 
-/// A temporary file with the data received so far of a snapshot that another learner is sending.
+/// A temporary file that collects a snapshot while another learner is sending it.
 ///
 /// The file is unlinked right after it is created, so the kernel frees it when this value is
 /// dropped or the process dies. A crash leaves nothing to clean up.
 #[derive(Debug)]
 pub struct Incoming {
     file: File,
+    /// The path that the file had before it was unlinked, for error messages.
     path: PathBuf,
     /// Bytes received so far.
     bytes: u64,

@@ -28,6 +28,7 @@ pub struct TableEpoch(Epoch);
 struct MemberTableJson {
     /// What this machine stores in addition to the epoch, such as its own entry.
     notes: Notes,
+    /// The newest epoch that this machine knows. It contains the table of machines.
     epoch: TableEpoch,
 }
 

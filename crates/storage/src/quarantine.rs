@@ -41,7 +41,7 @@ impl Directory {
 
     /// Deletes a learner's checkpoint, its snapshots, and the `start` file that records where its
     /// log begins. The next opening of the log then restores a newer state from the quarantine
-    /// folder. Keeps the segments and the files with old list values.
+    /// folder. Keeps the log's segments, and the files with the values from deleted slots.
     #[doc(hidden)]
     pub fn drop_state(&self) -> Result<(), DiskError> {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);

@@ -33,8 +33,8 @@ pub struct Reader {
     dir: Arc<Path>,
     /// A cache of open segment files.
     files: Arc<Mutex<BTreeMap<Generation, Arc<OpenFile>>>>,
-    /// The log's files with old list values, and their expected lengths. `expect_value_files` sets
-    /// them.
+    /// The log's value files, which keep the values from deleted slots, with their expected
+    /// lengths. `expect_value_files` sets them.
     expected_value_files: Arc<Mutex<Arc<[ValueFile]>>>,
     /// The files in which a read has failed since `suspects` last returned.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
@@ -133,8 +133,9 @@ impl Reader {
     /// Opens a segment or value file, or returns it from the cache.
     fn open_or_get_cached(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
         if ValueFile::number_of(generation).is_some() {
-            // Do not cache the handle of a file with old list values. Such a file is deleted
-            // without a call to `close`, and an open handle would keep its disk space in use.
+            // Do not cache the handle of a value file, as is done for segments. A value file is
+            // deleted without a call to `close`, and an open handle would keep its disk space in
+            // use.
             let path = uncached::path_of(&self.dir, FileId::Log(generation));
             let file = File::open(&path).map_err(DiskError::io("open", &path))?;
             let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();

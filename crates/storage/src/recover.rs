@@ -24,7 +24,8 @@ use super::quarantine::DAMAGED_FOLDER;
 use super::stopped_nodes::{StoppedDirectory, SurvivingAcceptor, SurvivingLearner};
 use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
 
-/// Maximum number of slots recovered from acceptors in one part of the backup.
+/// The maximum number of slots in one part of the backup, for slots that were recovered from the
+/// acceptors' votes.
 const SLOTS_PER_PART: usize = 16;
 
 /// The reason why a recovery failed. The directories are unchanged.
@@ -167,9 +168,9 @@ impl Survivors {
         });
         let all = epoch.acceptors.len();
         let here = all - missing.len();
-        // A majority of the acceptors normally rules out a recovery. But after damage, every
-        // learner may need slots that the acceptors have already trimmed. The cluster is then
-        // stuck, so recovery must be allowed.
+        // Recovery is normally refused if a majority of the acceptors has survived. The exception
+        // is a stuck cluster: after damage, every learner may need slots that the acceptors have
+        // already trimmed.
         let trimmed =
             acceptors.iter().flat_map(SurvivingAcceptor::states).map(Acceptor::trimmed_slot).min();
         let is_stranded = learners
@@ -336,8 +337,9 @@ fn newest_epoch_of_same_cluster(
 /// slot. Returns them in slot order, each with the last slot to take from it.
 fn choose_covering_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
-    // Compare the oldest list value first, and only then the first slot. A learner can keep the
-    // values of deleted slots, so it may have older values although its slots begin later.
+    // Rank the learners by their oldest value first, and only then by their first slot. A learner
+    // can keep the values after it has deleted their slots. So a learner whose log begins later may
+    // still have older values.
     let oldest_data =
         |learner: &SurvivingLearner| (learner.oldest_index(), learner.first_usable_cut_slot());
     let mut through = last.unwrap_or(Slot::ZERO);

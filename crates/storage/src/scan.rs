@@ -32,8 +32,8 @@ pub fn scan(
 pub struct PartsLeft {
     /// The snapshot that precedes the slots, and how many of its bytes have been read.
     snapshot: Option<(Snapshot, u64)>,
-    /// The list values from before the snapshot that remain to be read. Each item is a position at
-    /// which to start scanning, and the slot before which to stop.
+    /// The remaining ranges of the log with values that were appended before the snapshot. Each
+    /// range is a position at which to start scanning, and the slot before which to stop.
     values: VecDeque<(Mark, Slot)>,
     /// The next slot to read.
     next: Slot,
@@ -57,8 +57,9 @@ impl PartsLeft {
         Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
     }
 
-    /// Adds the list's values from before the snapshot. Each item is a position at which to start
-    /// scanning, and the slot before which to stop.
+    /// Includes in the backup the values that were appended before the snapshot. Each item of
+    /// `values` is a position in the log at which to start scanning, and the slot before which to
+    /// stop.
     #[must_use]
     pub fn with_values(self, values: impl IntoIterator<Item = (Mark, Slot)>) -> Self {
         Self { values: values.into_iter().collect(), ..self }
@@ -86,8 +87,8 @@ impl PartsLeft {
         self.read_slots(reader).map(Some).map_err(StorageError::new)
     }
 
-    /// Encodes the next part of the list values from before the snapshot, scanning from `mark` to
-    /// before the slot `end`.
+    /// Encodes the next part of the backup, with values that were appended before the snapshot.
+    /// Scans the log from the position `mark`, and stops before the slot `end`.
     fn read_values(
         &mut self,
         reader: &Reader,
@@ -110,6 +111,7 @@ impl PartsLeft {
         Ok(values_part(&entries))
     }
 
+    /// Reads the next slots from the log, and encodes them as one part of the backup.
     fn read_slots(&mut self, reader: &Reader) -> Result<Vec<u8>, JournalError> {
         let mark = self.mark.expect("slots that are left have a place");
         let mut entries = Vec::new();

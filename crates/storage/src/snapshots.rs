@@ -17,12 +17,14 @@ use super::checkpoint::{
 use super::durable::make_directory;
 use super::{Directory, DiskError, Reader, quarantine, value_files};
 
+/// The folder of the snapshots, inside a learner's directory.
 pub(super) const DIRECTORY: &str = "snapshots";
 
 /// Reads the snapshots of a learner. Usable from any thread, even while the learner writes and
 /// deletes snapshots.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
+    /// The folder that contains the snapshot files.
     dir: PathBuf,
 }
 
@@ -95,9 +97,11 @@ impl Snapshots {
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
     }
 
-    /// Reads up to `bytes_max` bytes at `offset` of the data that brings another learner up to
-    /// `start`, the beginning of this log. That transfer consists of the encoded `start`, the files
-    /// with old list values, which `reader` reads, and the snapshot.
+    /// Reads one part of a state transfer to another learner: up to `bytes_max` bytes at `offset`.
+    ///
+    /// The transfer carries everything that precedes this log. It consists of the encoded `start`,
+    /// which says where the log begins, then the files with the values from deleted slots, and then
+    /// the snapshot. `reader` reads those value files.
     ///
     /// Returns the transfer's total length and the bytes, or `None` if the snapshot no longer
     /// exists.
@@ -185,9 +189,9 @@ impl Snapshot {
 }
 
 impl Directory {
-    /// Runs `save`, but skips the separate copy that is normally made of a learner's only snapshot.
-    /// The snapshot stays a hard link to the checkpoint, until the next checkpoint or restart makes
-    /// the copy.
+    /// Runs `save`, which stores a snapshot, without duplicating the state on disk. A learner's
+    /// only snapshot starts as a hard link to the checkpoint, and is normally replaced with a real
+    /// copy. Here it stays a link, until the next checkpoint or restart makes the copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.keeps_snapshot_as_hard_link = true;
@@ -226,9 +230,9 @@ impl Files for Directory {
                 fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
             }
         }
-        // If there is only one snapshot, it may be a hard link to the checkpoint, so that the state
-        // is stored only once. Make a real copy. That is just a precaution, so a failure is not an
-        // error.
+        // A single snapshot may be a hard link to the checkpoint, so one bad sector would destroy
+        // both. Replace the link with a real copy. That is just a precaution, so a failure is not
+        // an error.
         if let [only] = cuts
             && !self.keeps_snapshot_as_hard_link
             && let Err(error) =

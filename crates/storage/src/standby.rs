@@ -77,9 +77,9 @@ impl Directory {
             .flatten()
             .is_none_or(|(_, stored_id)| stored_id != standby.storage)
         {
-            // If a quarantine folder exists from earlier damage, rename it to make way. But if the
-            // identity file is gone, an interrupted attempt at this same switch has created the
-            // folder, so it stays.
+            // Make way for the damaged journal: rename the quarantine folder if earlier damage has
+            // left one. Skip this if the identity file is gone. An interrupted attempt at this same
+            // identity switch has then created the folder, and is now resumed.
             if dir.join(IDENTITY_FILE).exists() {
                 rename_durably(
                     &dir.join(DAMAGED_FOLDER),

@@ -26,8 +26,11 @@ use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, val
 #[derive(Debug)]
 pub(super) struct StoppedDirectory {
     pub(super) path: PathBuf,
+    /// The cluster, id and role of the node that owns the directory.
     pub(super) identity: Identity,
+    /// The random id that the directory got when it was created.
     storage: StorageId,
+    /// The segment files of the node's journal or log.
     segments: ReadOnlySegments,
 }
 
@@ -48,13 +51,16 @@ impl StoppedDirectory {
 
 /// A read-only view of the segments of a stopped node.
 ///
-/// Opening a journal clears a torn last batch, so writes must succeed, but they are silently
-/// discarded. Never commit to a journal that was opened on this storage.
+/// When a journal is opened, it erases a partly written last batch. So writes to this storage must
+/// appear to succeed, but they are silently discarded. Never commit to a journal that was opened on
+/// this storage.
 #[derive(Debug)]
 pub(super) struct ReadOnlySegments {
     /// The numbers of the existing segments.
     generations: BTreeSet<Generation>,
+    /// Reads the segment files.
     reader: Reader,
+    /// The shared lock on the directory, which keeps the node from starting.
     _lock: File,
 }
 
@@ -102,15 +108,19 @@ impl Storage for ReadOnlySegments {
 #[derive(Debug)]
 pub(super) struct SurvivingLearner {
     pub(super) path: PathBuf,
+    /// The epoch that the learner has stored.
     pub(super) epoch: Epoch,
-    /// The learner's state after its last delivered slot.
+    /// The replicated state that results from applying the learner's log, through its last
+    /// delivered slot.
     pub(super) log: StateMachine,
-    /// The oldest readable snapshot from which the learner's log continues. `None` if no slot was
-    /// deleted, so that no snapshot is needed.
+    /// The position of the oldest snapshot that is readable, and that the learner's log continues
+    /// from. `None` if the log still has all slots, so that no snapshot is needed.
     pub(super) first_usable_cut: Option<Cut>,
     /// Positions in the log at which a scan can start.
     pub(super) marks: Vec<Mark>,
+    /// Reads the learner's log files.
     pub(super) reader: Reader,
+    /// Reads the learner's snapshot files.
     pub(super) snapshots: Snapshots,
     /// The last batch of the learner's log, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
@@ -154,8 +164,9 @@ impl SurvivingLearner {
         }))
     }
 
-    /// Returns where to find the list's values from before the snapshot `first_usable_cut`. Each
-    /// item is a position at which to start scanning, and the slot before which to stop.
+    /// Returns the ranges of the log that hold the values appended before the oldest usable
+    /// snapshot. Each range is a position at which to start scanning, and the slot before which to
+    /// stop.
     pub(super) fn old_value_ranges(&self) -> Vec<(Mark, Slot)> {
         let cut = self.store.deleted();
         let end = self.first_usable_cut_slot().next();
@@ -177,8 +188,9 @@ impl SurvivingLearner {
         self.usable_value_files().first().map_or(after_cut, |value_file| value_file.first)
     }
 
-    /// Returns the files of old list values that come after the last range of lost values. Earlier
-    /// files are unusable, because a backup cannot have gaps.
+    /// Returns the value files, which keep the values from deleted slots, that a backup can
+    /// include. If some values were lost, only the files after the last loss qualify, because a
+    /// backup cannot have gaps.
     fn usable_value_files(&self) -> &[ValueFile] {
         self.store.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
     }
@@ -204,19 +216,22 @@ pub(super) struct SurvivingAcceptor {
     pub(super) records: Vec<Record>,
     /// The last batch of the current journal, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
+    /// The shared lock on the directory, which keeps the acceptor from starting.
     _lock: File,
 }
 
 impl SurvivingAcceptor {
+    /// Loads the acceptor's votes from the intact records of its journal, and of any quarantined
+    /// journals.
     pub(super) fn open(directory: StoppedDirectory) -> Result<Self, SurvivorsError> {
         let StoppedDirectory { path, identity, storage, segments } = directory;
         let id = AcceptorId(identity.node);
         let lock = lock_shared(&path)?;
         let (storage, torn) = match open_acceptor_journal(identity, storage, segments) {
             Ok((_, recovery)) => (Some(storage), recovery.torn),
-            // The folder of a standby (replacement) identity exists only if the node itself found
-            // this damage. So the damage did not arise when the operator copied the directory, and
-            // copying it again would not help.
+            // Tolerate a damaged journal if the acceptor had noticed the damage itself, which its
+            // `standby-N` folder proves. The damage then did not arise when the operator copied the
+            // directory, so copying it again would not help.
             Err(error) if error.is_damage() && standby::standby_folder_epoch(&path)?.is_some() => {
                 (None, None)
             }
@@ -233,6 +248,7 @@ impl SurvivingAcceptor {
         Ok(Self { id, path, storage, states, records, torn, _lock: lock })
     }
 
+    /// Returns the acceptor's state as rebuilt from each of its usable journals.
     pub(super) fn states(&self) -> impl Iterator<Item = &Acceptor> {
         self.states.iter()
     }

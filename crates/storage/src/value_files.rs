@@ -1,8 +1,9 @@
 //! Stores a learner's value files, and the `start` file that records where its log begins.
 //!
-//! When a learner deletes old slots, it keeps the list's values from those slots in value files.
+//! A learner deletes old slots from its log, but clients may still read the values that those slots
+//! have appended to the replicated list. The learner therefore keeps these values in value files.
 //! `values/00000000000000000007.vol` is value file 7. Only the value files that `start` lists are
-//! part of the log, so one that a crash has left unlisted is harmless.
+//! part of the log, so a file that a crash has left unlisted is harmless.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +17,8 @@ use super::DiskError;
 use super::durable::{make_directory, replace};
 use super::segments::{check_space, list_names};
 
-/// The folder of the value files, which keep the list values of deleted slots.
+/// The folder of the value files. When a learner deletes old slots from its log, it keeps the
+/// values that clients appended in those slots in these files.
 pub(super) const DIRECTORY: &str = "values";
 /// The file that records where the learner's log begins.
 pub(super) const START_FILE: &str = "start";
@@ -26,6 +28,7 @@ pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
     dir.join(DIRECTORY).join(name_of(number))
 }
 
+/// Returns the file name of value file `number`.
 fn name_of(number: u64) -> String {
     format!("{number:020}.vol")
 }
@@ -34,8 +37,8 @@ fn name_of(number: u64) -> String {
 pub(super) fn write_value_file(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     make_directory(&values)?;
-    // Require twice the space that this file needs. Many such files may be written in a row, and
-    // they must not fill the disk, because the log and other nodes need it too.
+    // Require twice the space that this file needs. Many value files may be written in a row, and
+    // they must not fill the disk, because the log and other nodes need space too.
     check_space(&values, 2 * u64::try_from(bytes.len()).unwrap_or(0))?;
     replace(&values, &name_of(number), &[bytes])
 }
@@ -71,7 +74,7 @@ pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
 }
 
 /// Tells `log` where it begins, according to the file `start`, and which snapshots `dir` has. Then
-/// checks that each of the log's files with old list values exists, and has the right length.
+/// checks that each value file listed in `start` exists, and has the right length.
 pub(super) fn register_files<S: Storage>(
     dir: &Path,
     log: LogFile<S>,
@@ -89,6 +92,8 @@ pub(super) fn register_files<S: Storage>(
     Ok(log)
 }
 
+/// Reads the file `start` in `dir`, which records where the learner's log begins. Returns `None` if
+/// there is no such file.
 fn read_start(dir: &Path) -> Result<Option<LogStart>, DiskError> {
     let path = dir.join(START_FILE);
     let bytes = match fs::read(&path) {

@@ -40,7 +40,9 @@ use super::{DiskError, Reader};
 
 /// The end mark: the last bytes of each segment file, after the segment's data.
 pub(super) const END_MARK: [u8; 8] = *b"PXSEGEND";
+/// The length of `END_MARK`.
 const END_MARK_BYTES: u64 = 8;
+/// The folder of the segment files, inside a node's directory.
 pub(super) const DIRECTORY: &str = "segments";
 /// The name prefix of spare files: preallocated files that will become the next segments.
 pub(super) const SPARE_PREFIX: &str = "spare-";
@@ -66,11 +68,12 @@ pub struct Segments {
     pool: Arc<SegmentPool>,
     /// The segments that are part of the journal, that is, created and not yet retired.
     live_generations: BTreeSet<Generation>,
-    /// How far the journal had been written at least, according to the end marker file when the
-    /// journal was opened.
+    /// The position up to which the journal is known to have been written. It was read from the end
+    /// marker file when the journal was opened, and reveals a journal that has lost its end.
     noted_end: Option<Position>,
     /// The segment that is being written.
     current_writer: Option<(Generation, Writer)>,
+    /// Reads the segment files. Other threads get clones of it.
     reader: Reader,
     /// Prefetches the next segment while a learner replays its log.
     read_ahead: ReadAhead,
@@ -78,6 +81,7 @@ pub struct Segments {
     recycler: Recycler,
     /// Whether the file system needs free space even to overwrite a preallocated file.
     copies_on_write: bool,
+    /// The callback that receives the duration of each sync, if any.
     sync_observer: Option<SyncObserver>,
     /// The directory's lock. This must be the last field, so that it is dropped after the recycler
     /// thread has exited.
@@ -215,8 +219,9 @@ impl Storage for Segments {
     }
 
     fn on_replay(&mut self, generation: Generation) {
-        // Only learners read ahead. An acceptor keeps its replayed votes in memory, and each vote
-        // would pin the buffer of its whole segment.
+        // Read ahead only for a learner, which is the role that writes through the page cache. An
+        // acceptor keeps its replayed votes in memory, and each vote would pin the buffer of its
+        // whole segment.
         if self.pool.write_mode == WriteMode::Cached {
             // Never read the last segment ahead: the journal may still write to it.
             let next =

@@ -29,10 +29,13 @@ const ZERO_FILL_CHUNK_BYTES: usize = 256 << 10;
 /// segments.
 #[derive(Debug)]
 pub(super) struct SegmentPool {
+    /// The folder that contains the segment files and the spare files.
     pub(super) dir: PathBuf,
     /// The size of one segment's data, without the trailer `END_MARK`.
     pub(super) segment_bytes: u64,
+    /// Whether segments are written through the page cache, or with direct I/O.
     pub(super) write_mode: WriteMode,
+    /// The preallocated files that are ready to become segments.
     spares: Mutex<Spares>,
     /// Held while a spare segment file is written, so that only one is written at a time. Two
     /// concurrent writes would each take twice as long.
@@ -76,6 +79,7 @@ impl SegmentPool {
         self.take_ready_spare().map_or_else(|| self.write_spare(), Ok)
     }
 
+    /// Removes a preallocated file from the pool and returns its path, or `None` if none is ready.
     fn take_ready_spare(&self) -> Option<PathBuf> {
         loop {
             let spare = self.lock_spares().ready.pop()?;
@@ -104,8 +108,8 @@ impl SegmentPool {
     pub(super) fn retire(&self, generation: Generation, may_reuse: bool) -> Result<(), DiskError> {
         let path = path_of(&self.dir, generation);
         self.recreate_lost_folder()?;
-        // Never overwrite a file with another hard link: it is in quarantine, or part of a copy
-        // that an operator has made.
+        // Do not reuse a file that has a second hard link, because reuse overwrites it. The other
+        // link belongs to a quarantine folder, or to a copy that an operator has made.
         let is_reusable = may_reuse
             && fs::metadata(&path).is_ok_and(|metadata| metadata.nlink() == 1)
             && !lacks_nocow_flag(&path)
@@ -189,6 +193,7 @@ impl SegmentPool {
         Ok(())
     }
 
+    /// Returns an unused number for the name of a new spare file.
     fn take_next_spare_number(&self) -> u64 {
         let mut spares = self.lock_spares();
         spares.last_number += 1;

@@ -25,9 +25,13 @@ const END_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 /// ones. Dropping it waits until all queued jobs are done.
 #[derive(Debug)]
 pub(super) struct Recycler {
+    /// The folder of the segments, for error messages.
     dir: PathBuf,
+    /// The state that this handle shares with the thread.
     state: Arc<Mutex<SharedState>>,
+    /// Sends jobs to the thread. `drop` sets it to `None`, which makes the thread exit.
     jobs: Option<SyncSender<Job>>,
+    /// The background thread. `None` only after `drop` has joined it.
     thread: Option<JoinHandle<()>>,
 }
 
@@ -95,6 +99,7 @@ impl Recycler {
         self.state.lock().failure.take().map_or(Ok(()), Err)
     }
 
+    /// Returns whether the background thread has exited.
     #[cfg(test)]
     pub(super) fn has_ended(&self) -> bool {
         self.thread.as_ref().is_some_and(JoinHandle::is_finished)
