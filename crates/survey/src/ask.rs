@@ -37,7 +37,9 @@ pub(super) const ADDRESS_CHECK: &str = "address";
 /// A node and the result of querying it.
 #[derive(Debug, Clone)]
 pub(super) struct QueriedNode {
+    /// The node that was queried, with its addresses.
     pub(super) target: Target,
+    /// The node's report, or why it has returned none.
     pub(super) result: Result<NodeReport, QueryFailure>,
 }
 
@@ -63,6 +65,7 @@ pub(super) struct NodeReport {
     /// The epoch of the node's cluster. Nodes send it only to callers that name the cluster in
     /// their request.
     pub(super) epoch: Option<String>,
+    /// The node's state, from its `/view-logs` response.
     pub(super) state: NodeState,
     /// The node's metrics.
     pub(super) measured: Measured,
@@ -81,7 +84,9 @@ pub(super) struct NodeState {
     /// The names of the learners that are members of the epoch. Only set for proposers of older
     /// versions, which do not send `counted_learners` and need a separate request.
     pub(super) learner_names: Option<Vec<String>>,
+    /// The newest values that a learner has delivered.
     pub(super) recent_learned_values: Vec<LearnedValue>,
+    /// What the node reports about its tokens, keys, certificates and users.
     pub(super) credentials: Credentials,
     /// The results of the health checks. Older nodes only serve them at `/health`.
     checks: Option<Vec<HealthCheck>>,
@@ -109,11 +114,14 @@ impl DerefMut for NodeState {
 /// `text`, and learners of older versions send the entire `value`.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct LearnedValue {
+    /// The entire value, which only learners of older versions send.
     value: Option<Box<RawValue>>,
+    /// The value's JSON, shortened for display.
     text: Option<String>,
     /// The length of the complete value in bytes, if `text` is set.
     #[serde(default)]
     bytes: usize,
+    /// The value's index in the replicated list.
     index: u64,
     slot: u64,
     #[serde(default)]
@@ -121,6 +129,7 @@ pub(super) struct LearnedValue {
     /// The id of the node that received the write request.
     #[serde(default)]
     client_id: u8,
+    /// When the learner delivered the value, in UTC.
     #[serde(default)]
     timestamp: String,
 }
@@ -130,6 +139,7 @@ pub(super) struct LearnedValue {
 #[serde(default)]
 struct HealthResponse {
     checks: Vec<HealthCheck>,
+    /// The highest data format version that the node's binary supports.
     format_version_max: Option<u32>,
 }
 
@@ -139,11 +149,13 @@ impl HealthResponse {
     }
 }
 
-/// A health check.
+/// The result of one of a node's health checks.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(super) struct HealthCheck {
     pub(super) name: String,
+    /// Whether the check has passed.
     ok: bool,
+    /// An explanation of the result, for people.
     pub(super) detail: Option<String>,
 }
 
@@ -376,10 +388,12 @@ impl LearnedValue {
 }
 
 impl QueriedNode {
+    /// Returns the node's report, or `None` if the query has failed.
     pub(super) fn report(&self) -> Option<&NodeReport> {
         self.result.as_ref().ok()
     }
 
+    /// Returns the state that the node has reported, or `None` if the query has failed.
     pub(super) fn state(&self) -> Option<&NodeState> {
         self.report().map(|report| &report.state)
     }

@@ -1,5 +1,5 @@
-//! The summary of its state that a node sends to a survey. The node and the survey share this type,
-//! so their field names cannot diverge.
+//! The summary of its state that a node sends when the cluster's status is collected. The sender
+//! and the receiver share this type, so their field names cannot diverge.
 
 use std::collections::BTreeMap;
 
@@ -83,8 +83,8 @@ pub struct Brief {
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.
     pub round_trips_us: BTreeMap<String, u64>,
-    /// How long the node's writes in flight take, in milliseconds. Only set while writes are backed
-    /// up: further writes have to wait a long time behind them, or have just failed.
+    /// How long the node's writes in flight take, in milliseconds. Only set while the node has a
+    /// backlog, which means that further writes have to wait a long time or have just failed.
     pub backlog_ms: Option<u64>,
     /// The hosts whose DNS lookups take seconds on this node.
     pub slow_names: Vec<String>,

@@ -1,5 +1,5 @@
 //! Warnings about a full store, a full disk or too little memory. A node logs these warnings
-//! itself, and a survey turns them into findings.
+//! itself, and they also appear in the cluster's status report.
 
 use paxosd_core::kv::LEASE_BYTES;
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,10 @@ const NEARLY_FULL_PERCENT: u64 = 80;
 /// names them as a cause.
 const BLAME_LEASES_FROM_PERCENT: u64 = 10;
 
+/// The advice for a key-value store that is full, or nearly full, of keys.
 const FREE_KEYS_ADVICE: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the \
     memory. `paxosd keys usage` shows what fills the store.";
+/// The advice for a key-value store in which leases take much of the space.
 const FREE_LEASES_ADVICE: &str = "A program may leak leases. `paxosd leases prune` ends those \
     without keys, and `paxosd keys usage` shows what else fills the store.";
 

@@ -1,4 +1,4 @@
-//! The report of a survey: the JSON document of `GET /cluster` and of `paxosd status`.
+//! The report on the cluster's status: the JSON document of `GET /cluster` and of `paxosd status`.
 
 use paxosd_core::types::{NodeId, Role};
 use serde::{Deserialize, Serialize};
@@ -7,8 +7,8 @@ use super::capacity::{Disk, KeyStore};
 
 /// The state of a cluster. Fields that an older version does not send get their defaults.
 ///
-/// The first three fields must stay first and in this order: scripts of earlier releases search for
-/// them there.
+/// The first three fields must stay first and in this order, because scripts written for earlier
+/// releases expect them at the start of the JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cluster {
@@ -56,8 +56,9 @@ pub struct Cluster {
     pub findings: Vec<Finding>,
     /// Whether the server that sends this report can also stop and start nodes.
     pub controls: bool,
-    /// The URL path at which the responding port accepts values to append to the list: `send` or
-    /// `propose`. `None` if it accepts none.
+    /// The URL path, `send` or `propose`, at which callers can append values to the replicated
+    /// list. It applies to the port that has served this report. `None` if that port accepts no
+    /// values.
     pub send: Option<String>,
 }
 

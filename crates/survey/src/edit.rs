@@ -1,4 +1,5 @@
-//! A change of members that a proposer's configuration file requests, and that is not in force yet.
+//! A change of members that a proposer's configuration file requests, and that the cluster has not
+//! applied yet.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +17,9 @@ pub struct PendingEdit {
     /// The nodes that block the change: proposers with a different file, new members that are down,
     /// and a leader that the file does not list.
     pub waits_for: Vec<String>,
-    /// The proposers from the previous configuration file that do not have the changed file yet.
-    /// Only set if they are at least half of the proposers in the previous file.
+    /// The proposers that do not have the changed configuration file yet, among those that the
+    /// previous file listed. Empty unless they are at least half of the previously listed
+    /// proposers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_by: Vec<String>,
 }

@@ -47,6 +47,7 @@ pub(super) struct EventLine {
     seq: u64,
     /// When the event happened, in RFC 3339 format.
     at: String,
+    /// The kind of the event, such as `accept` or `deliver`.
     kind: String,
     ballot: Option<u64>,
     slot: Option<u64>,
@@ -58,12 +59,14 @@ pub(super) struct EventLine {
     values: Option<u64>,
     /// For the delivery of a slot that has changed keys, the resulting revision.
     revision: Option<u64>,
+    /// A description of the event, for people.
     text: String,
 }
 
 /// An event together with its node, as `/cluster/events` sends it.
 #[derive(Debug, Serialize)]
 struct PublishedEvent<'e> {
+    /// The name of the node at which the event happened.
     node: &'e str,
     node_id: u8,
     role: &'static str,
@@ -71,6 +74,7 @@ struct PublishedEvent<'e> {
     seq: u64,
     /// When the event happened, in RFC 3339 format.
     at: &'e str,
+    /// The kind of the event, such as `accept` or `deliver`.
     kind: &'e str,
     ballot: Option<u64>,
     slot: Option<u64>,
@@ -85,6 +89,7 @@ struct PublishedEvent<'e> {
     /// For the delivery of a slot that has changed keys, the resulting revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
+    /// A description of the event, for people.
     text: &'e str,
 }
 
@@ -98,6 +103,7 @@ struct EventsPage {
 /// The result of polling one node. `events` is `None` if the node did not respond.
 #[derive(Debug)]
 struct NodeEvents {
+    /// The node that was polled.
     from: Target,
     events: Option<Vec<EventLine>>,
 }
@@ -127,6 +133,7 @@ pub(super) struct EventCollector {
     nodes_being_polled: BTreeSet<NodeId>,
     /// For each node, the sequence number of the last event received.
     last_sequence_by_node: BTreeMap<NodeId, u64>,
+    /// Samples, sorts and formats the events that the polls return.
     merger: EventMerger,
 }
 
@@ -228,7 +235,7 @@ impl EventCollector {
 struct EventMerger {
     /// Selects the slots whose events are shown. `None` until the first events arrive.
     sampler: Option<SlotSampler>,
-    /// The routine events of lower slots, such as `accept` or `deliver`, are not shown.
+    /// The lowest slot whose routine events, such as `accept` or `deliver`, are shown.
     first_shown_slot: u64,
     /// The highest slot of the cluster before the first events arrived.
     highest_slot_at_start: u64,

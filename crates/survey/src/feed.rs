@@ -19,12 +19,14 @@ pub(super) struct FormattedEvent {
     /// The event's slot, if this is one of the routine events of every slot, such as `accept` or
     /// `deliver`.
     pub(super) slot: Option<u64>,
+    /// The event in the wire format of server-sent events.
     pub(super) text: String,
 }
 
 /// Events that were added together. A reader that is up to date receives them as one shared chunk.
 #[derive(Debug)]
 struct Batch {
+    /// The formatted events, concatenated.
     text: Bytes,
     /// For each event: its id, its slot, and its position in `text`.
     events: Vec<(u64, Option<u64>, Range<usize>)>,
@@ -45,6 +47,7 @@ struct Buffer {
 /// The newest events.
 #[derive(Debug)]
 pub(super) struct EventFeed {
+    /// The buffered events, oldest first.
     buffer: Mutex<Buffer>,
     /// The id of the newest event.
     newest_event_id: watch::Sender<u64>,
@@ -60,6 +63,8 @@ impl EventFeed {
         self.newest_event_id.subscribe()
     }
 
+    /// Appends `events` as one batch, evicts the oldest events if necessary, and notifies the
+    /// readers.
     pub(super) fn push(&self, events: &[FormattedEvent]) {
         let Some(last) = events.last() else { return };
         let mut text = String::new();

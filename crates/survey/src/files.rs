@@ -1,4 +1,5 @@
-//! What an acceptor or a learner reports about its files: damage, repairs, space and scrubbing.
+//! What an acceptor or a learner reports about its files: damage, repairs, free space, and the
+//! progress of checking all files for damage.
 
 use serde::{Deserialize, Serialize};
 

@@ -36,11 +36,13 @@ pub trait Source: Send + Sync + 'static {
 /// One report on the cluster's status, with its JSON already serialized.
 #[derive(Debug)]
 pub(super) struct SurveySnapshot {
+    /// The report on the cluster's status.
     pub(super) cluster: Cluster,
     /// The nodes that were queried for this report.
     pub(super) targets: Vec<Target>,
-    /// The report's JSON, cut off before the value of its last field, `send`. That value is the
-    /// path for appending list values, and differs between the ports that serve the report.
+    /// The report's JSON, up to but excluding the value of its last field, `send`. That value is
+    /// the URL path at which callers can append values. It depends on the port that serves the
+    /// report, so each response adds it.
     json_without_send_field: String,
 }
 
@@ -83,12 +85,14 @@ pub struct Live<S> {
     stream: Mutex<Weak<SharedEventStream>>,
     /// Cancelled when the node stops accepting requests.
     closing: CancellationToken,
+    /// Tracks the background tasks that this service spawns.
     tracker: TaskTracker,
 }
 
 /// A stream of events that all readers share.
 #[derive(Debug)]
 struct SharedEventStream {
+    /// The newest protocol events, already formatted for the readers.
     feed: EventFeed,
     /// The newest report on the cluster's status, for the readers of the stream.
     surveys: watch::Sender<Option<Arc<SurveySnapshot>>>,

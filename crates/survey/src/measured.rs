@@ -1,4 +1,5 @@
-//! The metrics of a node that a survey uses, and a parser for their Prometheus text format.
+//! The metrics of a node that are needed to diagnose the cluster, and a parser for their Prometheus
+//! text format.
 
 use serde::{Deserialize, Serialize};
 
@@ -149,6 +150,7 @@ impl Histogram {
         None
     }
 
+    /// Returns the median and the 99th percentile, or `None` if the histogram is empty.
     pub(super) fn latency(&self) -> Option<Latency> {
         Some(Latency { p50: self.quantile_ms(0.5)?, p99: self.quantile_ms(0.99)? })
     }

@@ -1,4 +1,5 @@
-//! Computes rates and latencies from the difference between two surveys.
+//! Computes rates and latencies from the difference between two consecutive status queries of each
+//! node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +17,11 @@ const TIME_BETWEEN_SURVEYS_MAX: Duration = Duration::from_secs(10);
 /// What a node did between two consecutive status queries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeActivity {
+    /// The time between the two status queries.
     elapsed_seconds: f64,
+    /// The durations of the node's writes.
     writes: Histogram,
+    /// How long the node's reads waited.
     reads: Histogram,
     /// The durations of the node's disk syncs.
     pub(super) syncs: Histogram,

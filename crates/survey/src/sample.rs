@@ -13,7 +13,8 @@ const SAMPLED_SLOTS_PER_S_MAX: u64 = 8;
 /// How many sampling rules are kept. Older rules are still needed for events that arrive late.
 const KEPT_RULES_MAX: usize = 8;
 
-/// From the slot `from_slot` on, only every `every`th slot is shown.
+/// A rule that selects the slots whose events are shown: from `from_slot` on, only one slot in
+/// `every`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SamplingRule {
     pub(super) from_slot: u64,
@@ -85,6 +86,7 @@ impl SlotSampler {
         self.second_start_slot = self.highest_slot;
     }
 
+    /// Adds `rule`, which replaces any rules for the slots from `rule.from_slot` on.
     fn add_rule(&mut self, rule: SamplingRule) {
         // Drop the rules that would begin at or after the new rule, including those that have not
         // taken effect yet.

@@ -1,4 +1,4 @@
-//! The table of machines, which an epoch stores in the log, as a node reports it to a survey.
+//! The cluster's table of machines, in the form in which a node's status report contains it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
-//! Findings about fewer copies of the data than the configuration suggests. Once the acceptors have
-//! trimmed a write, only the learners that are members of the epoch ("that count") are sure to have
-//! it.
+//! Warns if the cluster keeps fewer copies of the data than the configuration suggests. Once the
+//! acceptors have trimmed a write, only the learners that are members of the epoch are sure to have
+//! it. The messages call these the learners "that count".
 
 use paxosd_core::types::Role;
 

@@ -33,6 +33,7 @@ pub(crate) struct Credentials {
     users_enabled: bool,
     /// The gaps in authentication that would let a caller impersonate a node.
     openings: Vec<Opening>,
+    /// The users whose logins keep failing at this node.
     failing_logins: Vec<FailingLogins>,
 }
 

@@ -145,6 +145,7 @@ pub(super) const fn is_in_same_named_cluster(node: &QueriedNode) -> bool {
     matches!(node.result, Err(QueryFailure::Foreign(OtherCluster::Epoch { .. })))
 }
 
+/// Returns whether the node's role stores data on disk.
 const fn has_data_directory(node: &QueriedNode) -> bool {
     matches!(node.target.role, Role::Acceptor | Role::Learner)
 }
@@ -154,8 +155,9 @@ fn was_in_working_cluster(node: &QueriedNode) -> bool {
     let Some(report) = node.report() else { return false };
     let state = &report.state;
     match node.target.role {
-        // Acceptors store the first epoch before the cluster has agreed on it. Only a promise to a
-        // proposer proves that the cluster has really worked.
+        // An acceptor stores the first epoch before the cluster has agreed on it, so a stored epoch
+        // proves nothing. Only a Paxos promise to a proposer proves that the cluster has really
+        // worked.
         Role::Acceptor => {
             state.voting == Some(true)
                 && state.highest_promised_number.is_some_and(|ballot| ballot > 0)

@@ -1,4 +1,5 @@
-//! Findings about a change of members in a configuration file that is not in force yet.
+//! Findings about a change of members that a configuration file requests, and that the cluster has
+//! not applied yet.
 
 use paxosd_core::types::Role;
 
@@ -98,8 +99,9 @@ impl ClusterView<'_> {
             let lacking = edit.unconfirmed_by.iter().filter(|name| !edit.waits_for.contains(name));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
             let waited = join_with_conjunction(&waited, "and");
-            // If the changed file removes the leader, the leader hands over by itself. An older
-            // version does not, so also advise a restart.
+            // If the changed configuration file removes the leader, the leader normally hands over
+            // leadership by itself. A leader of an older version does not, so also advise
+            // restarting it.
             let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
                 format!("{same_file} If that does not help, restart {leader}.")
             } else {

@@ -15,9 +15,11 @@ impl ClusterView<'_> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&node.target.name))
     }
 
-    /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces. A
-    /// node that belongs to a machine is replaced by the machine's name. If only some nodes of a
-    /// machine were members, the cluster would survive fewer failures than it seems to.
+    /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces.
+    ///
+    /// A node that belongs to a machine is replaced by the machine's name, so that the command
+    /// affects the whole machine. With only some nodes of a machine as members, the cluster would
+    /// survive fewer failures than it seems to.
     pub(super) fn members_command_arguments(&self, nodes: &[&QueriedNode]) -> String {
         let name = |node| {
             self.machine_of(node).map_or_else(|| command_argument(node), |it| it.name.clone())
@@ -113,6 +115,7 @@ impl ClusterView<'_> {
         })
     }
 
+    /// Returns the entry for `machine` in the newest table of machines that any node has reported.
     fn table_entry(&self, machine: &Machine) -> Option<&TableMachine> {
         self.newest_machine_table()?.machines.iter().find(|entry| entry.name == machine.name)
     }
@@ -124,6 +127,7 @@ impl ClusterView<'_> {
             .any(|state| state.has_etcd_flags == Some(true))
     }
 
+    /// Returns whether all nodes of `machine` are unreachable.
     fn is_machine_down(&self, machine: &Machine) -> bool {
         machine
             .nodes

@@ -101,9 +101,9 @@ kinds! {
     /// Writes are refused because the acceptors' journals are full. They could not be trimmed while
     /// learners were missing.
     JournalsFull = "journals_full", Error;
-    /// No learner serves.
+    /// No learner is healthy and able to serve reads.
     NoLearner = "no_learner", Error;
-    /// No client node serves.
+    /// No client node is healthy and able to serve applications.
     NoClient = "no_client", Error;
     /// A learner's values differ from those of another learner.
     LearnerDiverged = "learner_diverged", Error;
@@ -138,7 +138,7 @@ kinds! {
     DiskFilling = "disk_filling", Warning;
     /// The disk of an acceptor is slow.
     SlowDisk = "slow_disk", Warning;
-    /// The address of a node leads to another cluster.
+    /// A node of another cluster responds at the address of one of this cluster's nodes.
     OtherCluster = "other_cluster", Warning;
     /// A second process runs with the id of a node.
     Twin = "twin", Warning;
@@ -211,21 +211,25 @@ kinds! {
     MemberWaits = "member_waits", Warning;
 }
 
-/// The problems that the checks have found in one survey of the cluster.
+/// The problems that the checks have found after one round of queries to all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     /// Findings that are reported at once.
     pub(super) confirmed: Vec<Finding>,
-    /// Findings that may be transient. They are reported only if the next survey finds them again.
+    /// Problems that may be transient. They are reported only if the next round of queries finds
+    /// them again.
     pub(super) tentative: Vec<Finding>,
 }
 
-/// Everything that a survey has learned about the cluster. The submodules implement the checks as
-/// methods of this type.
+/// Everything that one round of queries to all nodes has revealed about the cluster. The submodules
+/// implement the checks as methods of this type.
 #[derive(Debug)]
 pub(super) struct ClusterView<'s> {
+    /// The nodes to query, and the facts about the cluster that they do not report themselves.
     pub(super) plan: &'s Plan,
+    /// Each node, with the result of querying it.
     pub(super) nodes: &'s [QueriedNode],
+    /// The current leader, if there is one.
     pub(super) leader: Option<NodeId>,
     /// How many acceptors are healthy, and how many a quorum needs.
     pub(super) quorum: &'s Votes,

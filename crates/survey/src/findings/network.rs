@@ -11,8 +11,9 @@ use crate::hosts;
 /// Corrupted bytes on a link cause a warning for this many seconds.
 const WARN_AFTER_LINK_CORRUPTION_FOR_S: u64 = 600;
 
-/// The finding kind for a leader that is far from its quorum. This kind and the next one are not
-/// variants of [`Kind`], because a new variant would break code that matches it exhaustively.
+/// The identifier under which a leader that is far from its quorum is reported. This constant and
+/// `WRITES_WAIT_KIND` are not variants of [`Kind`], because a new variant would break code that
+/// matches that enum exhaustively.
 const LEADER_FAR_KIND: &str = "leader_far";
 /// The finding kind for writes that queue up at a node.
 const WRITES_WAIT_KIND: &str = "writes_wait";
@@ -22,6 +23,7 @@ const WRITES_WAIT_KIND: &str = "writes_wait";
 const ROUND_TRIP_GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
+    /// Reports slow DNS lookups, corrupted bytes on links, a distant leader, and queued writes.
     pub(super) fn check_network(&self, found: &mut Findings) {
         found.confirmed.extend(self.slow_dns_finding());
         found.confirmed.extend(self.link_corruption_finding());
@@ -29,6 +31,7 @@ impl ClusterView<'_> {
         found.tentative.extend(self.queued_writes_finding());
     }
 
+    /// Reports the node with the longest backlog of writes. Reports nothing if there is no leader.
     fn queued_writes_finding(&self) -> Option<Finding> {
         let backlogs = self.nodes.iter().filter_map(|node| Some((node.state()?.backlog_ms?, node)));
         let (ms, node) = backlogs.max_by_key(|it| it.0)?;
@@ -84,6 +87,7 @@ impl ClusterView<'_> {
         hosts::slow_lookups_finding(&names, self.nodes)
     }
 
+    /// Reports the nodes that have recently received corrupted bytes from other nodes.
     fn link_corruption_finding(&self) -> Option<Finding> {
         let has_recent_damage = |state: &NodeState| {
             state.link_damage_age_s.is_some_and(|age| age < WARN_AFTER_LINK_CORRUPTION_FOR_S)

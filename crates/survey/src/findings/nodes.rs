@@ -252,6 +252,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
 
+    /// Reports learners that are far behind, and slow disks.
     pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
         for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
             let rate = self.progress.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);

@@ -1,5 +1,5 @@
-//! Verifies what "All is well" promises: that the cluster would survive the loss of any one
-//! machine.
+//! Checks that the cluster would survive the loss of any one machine. The status report promises
+//! that when it says "All is well".
 //!
 //! The other checks look for known faults. These checks demand positive evidence instead, so they
 //! also catch faults that nobody has thought of. They run when no other check gives a warning.
@@ -97,8 +97,8 @@ impl ClusterView<'_> {
                 Role::Learner => state.delivered_index.is_some(),
                 Role::Proposer | Role::Client => return false,
             };
-            // Skip nodes of older versions, which report too little for this check. They are
-            // recognized by the missing field `linked`.
+            // Check only members that report enough for this check. Nodes of older versions do not,
+            // and are recognized by the missing field `linked`.
             let must_know = node.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };

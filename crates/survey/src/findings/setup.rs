@@ -46,6 +46,7 @@ impl ClusterView<'_> {
         found.confirmed.extend(self.versions_differ_finding());
     }
 
+    /// Returns each node that has responded, with its report.
     fn reports(&self) -> impl Iterator<Item = (&QueriedNode, &NodeReport)> {
         self.nodes.iter().filter_map(|node| Some((node, node.report()?)))
     }

@@ -56,9 +56,10 @@ impl ClusterView<'_> {
         Some(finding(Kind::EditWaits, &nodes, text, advice))
     }
 
-    /// Reports removed machines that are still running. If such a machine is the one that queries
-    /// the cluster, the members refuse its queries, so it sees no quorum. Its other findings are
-    /// then wrong, and are dropped.
+    /// Reports removed machines that are still running.
+    ///
+    /// The queries may have been sent from such a machine. The members refuse them, so the cluster
+    /// seems to have no quorum. All other findings are then wrong, and are dropped.
     pub(super) fn check_removed_machines(&self, found: &mut Findings) {
         let is_removed =
             |node: &&QueriedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
@@ -78,9 +79,9 @@ impl ClusterView<'_> {
         found.confirmed.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
     }
 
-    /// Handles the case that a removed machine queries the cluster. It never learns the addresses
-    /// of the machines that have replaced it, and would wrongly report them as lost. So this
-    /// replaces all findings with one about the removal.
+    /// Replaces all findings with one about the removal, if the queries were sent from a machine
+    /// that the cluster has removed. Such a machine never learns the addresses of its replacements,
+    /// and would wrongly report them as lost.
     pub(super) fn check_survey_on_removed_machine(&self, found: &mut Findings) {
         let Some(table) = self.newest_machine_table().filter(|_| self.leader.is_some()) else {
             return;

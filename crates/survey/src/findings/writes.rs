@@ -9,10 +9,11 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS_CHECK, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
-/// The phrase for unhealthy acceptors, in singular and plural.
+/// The words that describe unhealthy acceptors in a message, in singular and plural.
 const NOT_VOTING_PHRASES: (&str, &str) = ("does not vote", "do not vote");
 
-/// The phrase for other unhealthy nodes, in singular and plural.
+/// The words that describe unhealthy nodes other than acceptors in a message, in singular and
+/// plural.
 const NOT_SERVING_PHRASES: (&str, &str) = ("does not serve", "do not serve");
 
 /// A growing journal causes a warning when it is at least this percentage full.
@@ -252,8 +253,8 @@ impl ClusterView<'_> {
             );
         }
         // Suggest adding learners, not removing the lost ones. Adding needs only an edit of the
-        // configuration file, which requires no permission, and a removal would leave fewer copies
-        // of the data.
+        // configuration file, and no user permission. Also, a removal would leave fewer copies of
+        // the data.
         let counted = self.with_role(Role::Learner).filter(|node| node.target.votes).count();
         let (learners, them) = match (2 * silent.len() + 1).saturating_sub(counted) {
             1 if counted == 2 => ("a third learner".to_owned(), "it"),
