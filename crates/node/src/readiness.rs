@@ -160,9 +160,9 @@ fn acceptor_or_learner_fault(shared: &Shared) -> Option<&'static str> {
 /// Returns whether this machine has formed a new cluster by itself, although the cluster that it
 /// belongs to is still running.
 ///
-/// That can happen to the cluster's founding member. If it loses its disk and restarts with its
-/// original flags, it founds a cluster again. Unauthenticated requests can also make the result
-/// true, so only the health check may depend on it.
+/// That can happen to the founding member after its cluster has grown. If that member loses its
+/// disk and restarts with its original flags, it founds a cluster again. Unauthenticated requests
+/// can also make the result true, so only the health check may depend on it.
 pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)
