@@ -162,7 +162,7 @@ impl Computer {
             Some(member_table) => member_table.on_epoch(epoch),
             None => {
                 self.member_table =
-                    LocalMemberTable::new(epoch.clone(), self.own.clone(), &self.file)
+                    LocalMemberTable::new(epoch.clone(), self.own.clone(), &self.file);
             }
         }
         if self.epoch_number() > before {

@@ -414,7 +414,7 @@ impl LearnerHost {
                     self.disk.borrow_mut().is_scrub_due = true;
                 }
                 RepairAction::Scrub => {
-                    out.push(Output::FalseDamage("its snapshot is refused".to_owned()))
+                    out.push(Output::FalseDamage("its snapshot is refused".to_owned()));
                 }
                 RepairAction::BeginAgain => out.push(Output::Outvoted),
             }
