@@ -161,7 +161,7 @@ impl Replica {
     }
 
     /// Takes the key-value store out of the state machine. The replica is unusable until
-    /// [`Replica::replace_log`].
+    /// [`Replica::replace_state_machine`].
     pub(super) fn take_store(&mut self) -> Store {
         self.key_writes.forget_last_request();
         self.log.take_store()
@@ -170,7 +170,7 @@ impl Replica {
     /// Replaces this learner's state machine with `log`, a state machine that was loaded from
     /// another learner's snapshot. Also updates the state hashes that are kept for comparisons with
     /// other learners.
-    pub(super) fn replace_log(&mut self, log: StateMachine) {
+    pub(super) fn replace_state_machine(&mut self, log: StateMachine) {
         self.recent_hashes.record_hash(&log);
         self.checkpoints.forget_own_hashes();
         self.log = log;

@@ -701,7 +701,7 @@ impl Member {
         let slot = log.slot();
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
         out.push(Effect::Restore(Box::new(log.snapshot())));
-        self.replica.replace_log(log);
+        self.replica.replace_state_machine(log);
         // The installed snapshot does not continue the slots on disk: the slots in between are
         // missing. So treat the old slots as deleted, even while their files still exist.
         common.context.disk.on_deleted(slot, start.deleted_index());
