@@ -50,8 +50,8 @@ pub struct Durable<S> {
     damaged_segments: BTreeSet<FileId>,
     /// Whether the disk was short of space at the last call of [`Durable::space`].
     is_short_of_space: bool,
-    /// Pending requests of learners for votes that were already trimmed from memory. Those votes
-    /// must be read back from the journal.
+    /// Counts each learner's repeated requests for votes that were already trimmed from memory, to
+    /// decide when to read those votes back from the journal.
     trimmed_vote_fetches: TrimmedVoteFetches,
 }
 

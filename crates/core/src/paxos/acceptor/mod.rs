@@ -167,7 +167,8 @@ pub struct Acceptor {
     /// each such slot, the leader's ballot. A new leader needs that ballot to tell whether an
     /// earlier proposal to end the epoch can still be chosen.
     replaced_leader_ballots: BTreeMap<Slot, Ballot>,
-    /// The highest slot that the acceptor has ever voted in, even if that vote is trimmed.
+    /// The highest slot that the acceptor has voted in, even if that vote is trimmed. A new epoch
+    /// makes earlier votes void, and resets this to the slot that ended the previous epoch.
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
     trimmed_through: Slot,

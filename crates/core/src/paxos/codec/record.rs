@@ -119,7 +119,8 @@ pub enum Summary {
         promised: Option<Ballot>,
         /// The last trimmed slot.
         trimmed_slot: Slot,
-        /// The highest slot that the acceptor has ever voted in.
+        /// The highest slot that the acceptor has voted in. A new epoch resets this to the slot
+        /// that ended the previous epoch.
         highest_voted: Slot,
         /// The epoch that the acceptor has joined, and whether that epoch has begun.
         epoch: Option<(Epoch, bool)>,
@@ -449,7 +450,8 @@ fn take_format(bytes: &mut Bytes) -> Result<FormatVersion, RecordError> {
     if version > FormatVersion::NEWEST { Err(RecordError::Format(version)) } else { Ok(version) }
 }
 
-/// Decodes the positions of those commands in a batch that have added no value.
+/// Decodes the positions of those commands in a batch that have added no value. A position with its
+/// highest bit set instead marks a transaction that added the values of its `else` branch.
 fn take_skipped_positions(bytes: &mut Bytes) -> Result<Vec<u32>, RecordError> {
     let count = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
     // The count may be corrupt, so reserve no more than `bytes` can contain.

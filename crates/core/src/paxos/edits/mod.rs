@@ -37,8 +37,8 @@ const REPORTED_NODES_MAX: usize = 20;
 /// leader should make.
 #[derive(Debug, Clone)]
 pub struct Edits {
-    /// The members that the configuration file listed before its latest edit, which the cluster has
-    /// not applied yet.
+    /// The members that the configuration file listed before all the edits that the cluster has not
+    /// applied yet. Equal to `listed_now` if no edit is pending.
     listed_before_edit: Members,
     /// The members that the configuration file lists now.
     listed_now: Members,

@@ -243,8 +243,9 @@ impl LeaseTicks {
         self.next_tick_at = Some(self.random_takeover_time(now));
     }
 
-    /// Returns a randomized time at which this learner takes over proposing the clock readings
-    /// (ticks), unless another learner's tick is applied before then.
+    /// Returns a randomized time at which this learner proposes a clock reading (tick), unless any
+    /// tick is applied before then. It either takes over from another learner, or retries its own
+    /// tick.
     fn random_takeover_time(&mut self, now: Instant) -> Instant {
         now + TICK_TAKEOVER_TIMEOUT
             + Duration::from_millis(self.rng.next_u64() % (TAKEOVER_JITTER_MS + 1))

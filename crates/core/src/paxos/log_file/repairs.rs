@@ -39,8 +39,8 @@ pub(super) struct Repairs {
     /// Whether a restart needs the file `start`, which records where the log begins. That is the
     /// case if the log begins later than the checkpoint says.
     pub(super) needs_start_file: bool,
-    /// The damaged files that are kept in quarantine. Each maps to the ranges of its slots that lie
-    /// beyond the end of the log, or to `None` if it has not been read yet.
+    /// The files that are kept in quarantine, damaged or not. Each maps to the ranges of its slots
+    /// that lie beyond the end of the log, or to `None` if it has not been read yet.
     quarantined: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
     /// The quarantined files that were read and showed no damage, each with the range that it
     /// covers.

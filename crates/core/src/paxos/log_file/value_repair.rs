@@ -25,7 +25,8 @@ use crate::types::{EpochId, Index, Slot};
 /// A place in which a repair looks for intact entries.
 #[derive(Debug)]
 pub(super) enum RepairSource {
-    /// A log file that this repair replaces, and the indices of the values that it should contain.
+    /// A segment or value file that this repair replaces, and the indices of the values that it
+    /// should contain.
     Replaced(Generation, RangeInclusive<Index>),
     /// A file that this repair moves into quarantine without reading it, because the disk has no
     /// space to copy its values now. A later repair job reads it.

@@ -220,8 +220,9 @@ impl MembershipDraft {
                 });
             }
         }
-        // `leaving` holds the deleted machines that are still members. If the edit adds machines,
-        // these are removed when the first new machine gets its vote. Otherwise remove them now.
+        // `leaving` now holds the deleted machines to which the loop has assigned no replacement.
+        // If the edit adds machines, these are removed when the first new machine gets its vote.
+        // Otherwise remove them now.
         match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove_machines(is_deleted),

@@ -93,9 +93,9 @@ impl Life {
         self.refuse_if_second_cluster();
     }
 
-    /// Records the epoch that the local acceptor has found on its disk. Only members store an epoch
-    /// there, so this machine was a member. This lets it detect its removal after a restart, even
-    /// if the epoch has no table of machines.
+    /// Records the epoch that the local acceptor has found on its disk. An acceptor has an epoch on
+    /// disk only if it is or was a member. This lets the machine detect its removal after a
+    /// restart, even if the epoch has no table of machines.
     pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         self.on_epoch(own, epoch);
         self.was_member = true;
@@ -111,8 +111,8 @@ impl Life {
         }
     }
 
-    /// Makes the machine refuse callers if the known epoch has removed it, and serve them again if
-    /// the epoch includes it.
+    /// Makes the machine refuse callers if the known epoch has removed it, and otherwise lifts that
+    /// refusal. A `SecondCluster` refusal is never changed.
     fn update_removal_refusal(&mut self, own: &Machine) {
         let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());

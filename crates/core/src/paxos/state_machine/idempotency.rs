@@ -24,14 +24,14 @@ pub(in crate::paxos) struct IdempotencyKeyUse {
 pub(super) struct IdempotencyKeys {
     /// The first write that used each key.
     used: BTreeMap<IdempotencyKey, IdempotencyKeyUse>,
-    /// The idempotency keys in the order of their use, each with the number of stored values at
-    /// that time.
+    /// The idempotency keys in the order of their use, each with the number of values that plain
+    /// writes (not transactions) had appended by then.
     keys_by_age: VecDeque<(Index, IdempotencyKey)>,
 }
 
 impl IdempotencyKeys {
     /// Returns the idempotency keys, oldest first. Each comes with its first write, and with the
-    /// number of stored values at that time.
+    /// number of values that plain writes had appended by then.
     pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &IdempotencyKeyUse, Index)> {
         self.keys_by_age
             .iter()
@@ -52,15 +52,16 @@ impl IdempotencyKeys {
         Some(Outcome::KeyReused)
     }
 
-    /// Records the first use of the idempotency `key`. `values` is the number of stored values
-    /// after that write.
+    /// Records the first use of the idempotency `key`. `values` is the number of values that plain
+    /// writes have appended so far, including that write.
     pub(super) fn insert(&mut self, key: IdempotencyKey, used: IdempotencyKeyUse, values: Index) {
         self.used.insert(key, used);
         self.keys_by_age.push_back((values, key));
     }
 
-    /// Forgets each idempotency key after which at least `idempotency_window` values were appended.
-    /// `values` is the current number of values.
+    /// Forgets each idempotency key after which plain writes have appended at least
+    /// `idempotency_window` values. `values` is the number of values that they have appended in
+    /// total.
     pub(super) fn evict(&mut self, values: Index, limits: LogLimits) {
         while let Some(&(at, key)) = self.keys_by_age.front() {
             if values.beyond(at) < limits.idempotency_window {

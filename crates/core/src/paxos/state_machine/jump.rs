@@ -40,8 +40,8 @@ const PLAUSIBLE_CLOCK_MS_MAX: u64 = 5_995_814_400_000;
 const FALLBACK_ELAPSED_MS_MAX: u64 = 3_600_000;
 
 /// The seed ("jump" in ASCII) of the session id that marks the command which skips revisions after
-/// a restore. Other control commands use a format version as their seed, so this value differs from
-/// all format versions.
+/// a restore. Commands that raise the format version use that version as their seed, so this value
+/// differs from all format versions.
 const JUMP_SESSION_SEED: u128 = 0x6a75_6d70 << 96;
 
 /// The forward jump of the store's revision with which a restored cluster begins, so that no
@@ -61,8 +61,8 @@ impl Jump {
     pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
 
     /// Creates the parameters for skipping revisions after a restore, starting at the revision
-    /// `from`. The number skipped depends on the time since `covered_until_ms`, which earlier
-    /// restores have accounted for.
+    /// `from`. Earlier restores have accounted for the time until `covered_until_ms`, so the number
+    /// skipped depends only on the time since then.
     pub(super) fn after(from: Revision, covered_until_ms: u64) -> Self {
         Self { from, covered_until_ms: covered_until_ms.max(PLAUSIBLE_CLOCK_MS_MIN) }
     }

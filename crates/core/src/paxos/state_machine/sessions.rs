@@ -25,7 +25,7 @@ pub(in crate::paxos) struct LastUse {
 /// What the learners remember of one session of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::paxos) struct Session {
-    /// The client node whose gateway owns the session.
+    /// The client node or proposer whose gateway owns the session.
     pub(in crate::paxos) origin: NodeId,
     /// The slot that opened the session.
     pub(in crate::paxos) opened: Slot,

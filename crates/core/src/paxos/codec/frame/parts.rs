@@ -84,7 +84,8 @@ impl From<Bytes> for Parts {
 }
 
 /// Returns the batch or command in `message` if its buffer can be sent as the payload, without a
-/// copy. That is the case if the message proposes, submits or announces a single write.
+/// copy. That is the case if the message proposes or announces one batch, or submits exactly one
+/// command.
 ///
 /// Other payloads are always copied, because their buffers may count against a memory budget. A
 /// connection keeps its recently sent payloads alive, and so would tie up that budget.

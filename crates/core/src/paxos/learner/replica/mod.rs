@@ -37,9 +37,9 @@ pub(super) struct Replica {
     checkpoints: Checkpoints,
     /// Estimates the size of the slots with key-value requests.
     key_writes: KeyWriteSizes,
-    /// Whether the state is known to be wrong: its hash differed from another learner's, or it was
-    /// restored from a backup that the cluster did not begin with. This lasts until the learner
-    /// restarts, unlike a mismatch that `StateAudit` finds.
+    /// Whether the state cannot be trusted: its hash differed from another learner's, so that
+    /// either may be wrong, or it was restored from a backup that the cluster did not begin with.
+    /// This lasts until the learner restarts, unlike a mismatch that `StateAudit` finds.
     has_diverged: bool,
 }
 
@@ -79,7 +79,8 @@ impl Replica {
         &self.key_writes
     }
 
-    /// Returns whether the state machine is known to be wrong.
+    /// Returns whether the state machine has diverged from another learner's, or comes from a
+    /// backup that the cluster did not begin with.
     #[inline]
     pub(super) const fn has_diverged(&self) -> bool {
         self.has_diverged

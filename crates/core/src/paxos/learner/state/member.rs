@@ -721,8 +721,8 @@ impl Member {
 impl Member {
     /// Returns the slot to report as durable: the last one with which this learner could restart.
     /// Acceptors trim their journals according to these reports. So the slot is zero while a
-    /// restart might lose slots, or while this learner's state hash conflicts with another
-    /// learner's.
+    /// restart might lose slots. It is also zero while another learner's state hash differs, and no
+    /// majority agrees with this learner.
     fn safe_slot(&self, context: &Context) -> Slot {
         let is_at_risk = context.disk.condition.is_at_risk && !planted(Bug::DurableWhileDamaged);
         if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { context.disk.durable_slot }

@@ -230,7 +230,7 @@ impl Phase {
         }
     }
 
-    /// Handles the commands that a client node's gateway, or a learner, submits to be proposed.
+    /// Handles the commands that a gateway or a learner submits to be proposed.
     fn on_submit(
         &mut self,
         shared: &mut Shared,

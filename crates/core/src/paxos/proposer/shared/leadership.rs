@@ -69,7 +69,8 @@ impl Leadership {
         self.leader_link_lost_at
     }
 
-    /// Returns whether this proposer was forced to step down as the leader within the last `span`.
+    /// Returns whether this proposer has given up its ballot as the leader within the last `span`,
+    /// because an acceptor refused that ballot or a learner made it repeat phase 1.
     pub(crate) fn was_deposed_within(&self, now: Instant, span: Duration) -> bool {
         self.deposed_at.is_some_and(|at| now.since(at) < span)
     }
@@ -105,7 +106,8 @@ impl Leadership {
         self.followed_leader = None;
     }
 
-    /// Records that this proposer was forced to step down as the leader.
+    /// Records that this leader gives up its ballot, because an acceptor has refused that ballot or
+    /// a learner makes it repeat phase 1.
     pub(crate) const fn on_deposed(&mut self, now: Instant) {
         self.deposed_at = Some(now);
     }

@@ -59,12 +59,12 @@ pub(super) struct Epoch {
     /// The ids of the voting learners.
     #[prost(uint32, repeated, tag = "3")]
     learners: Vec<u32>,
-    /// Learners remember an idempotency key until this many more values were appended to the
-    /// replicated list of values.
+    /// Learners remember the idempotency key of a plain write until plain writes have appended this
+    /// many more values. They remember that of a transaction for this many more transactions.
     #[prost(uint64, tag = "4")]
     idempotency_window: u64,
-    /// Learners evict a session that stays idle while this many values are appended to the
-    /// replicated list of values.
+    /// Learners evict a session that stays idle while this many values of plain writes and
+    /// key-value requests, counted together, are delivered.
     #[prost(uint64, tag = "5")]
     session_window: u64,
     /// The maximum number of sessions that learners keep.
@@ -521,7 +521,7 @@ pub(super) struct Entries {
     /// The chosen proposal of each slot.
     #[prost(message, repeated, tag = "2")]
     pub(super) accepted: Vec<Accepted>,
-    /// The last slot that the sender has delivered.
+    /// The last slot that the sender has delivered and stored on disk, and so can supply.
     #[prost(uint64, tag = "3")]
     pub(super) delivered_slot: u64,
 }
@@ -750,7 +750,7 @@ pub(super) struct ReturnedCommands {
     pub(super) has_no_space: bool,
 }
 
-/// Why a proposer has not proposed the submitted commands.
+/// Why a proposer has refused or abandoned the submitted commands.
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum RejectReason {
     #[prost(message, tag = "4")]
