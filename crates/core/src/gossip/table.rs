@@ -421,9 +421,10 @@ impl NodeTable {
         if let Some(known) = self.tombstones.get(&id)
             && record.incarnation <= known.0
         {
-            // A node that was removed as dead is active again. Its record is incomplete, because
-            // this node had told the sender that it knows an earlier version. Drop the tombstone,
-            // so that the next exchange fetches the whole record.
+            // The record is about a node that was removed as dead. If the record is newer and
+            // recent, that node is active again. But the record may be incomplete, because the
+            // sender was told that an earlier version is known here. So drop the tombstone, and the
+            // next exchange fetches the whole record.
             if (record.incarnation, record.version) > *known && record.age < config.forget_after {
                 self.tombstones.remove(&id);
             }

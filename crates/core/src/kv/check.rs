@@ -11,7 +11,8 @@ use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_REVISIO
 pub struct TxnLimits {
     /// The maximum number of compares, and of operations in each branch.
     pub(crate) operations: u64,
-    /// The maximum bytes of keys and values in the result.
+    /// The maximum size of the result, in bytes. For a transaction in the log, this includes an
+    /// overhead for each entry besides its key and value.
     pub(crate) answer_bytes: u64,
 }
 

@@ -140,8 +140,8 @@ impl Store {
         }
     }
 
-    /// Returns the first revision that is never compacted because of its age. The revisions from
-    /// there on fit into the part of the quota that is reserved for history, and number at most
+    /// Returns the first revision that is kept, however old it is. The revisions from there on fit
+    /// into the part of the quota that is reserved for history, and number at most
     /// [`Limits::history_revisions`].
     #[must_use]
     pub fn reserved_from(&self) -> Revision {

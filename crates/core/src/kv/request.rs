@@ -59,8 +59,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether this request comes from a caller, so that a gateway submits it within a session. The
-    /// other requests come from learners, from the leader or from a restore.
+    /// Whether a gateway submits this request within its session. The other requests come from
+    /// learners, from the leader or from a restore.
     #[must_use]
     pub const fn has_session(&self) -> bool {
         if let Self::Users(edit) = self {

@@ -81,7 +81,8 @@ pub struct Candidate {
     http_state: HttpState,
 }
 
-/// The state of the HTTP request to one learner. It is reset when the search starts over.
+/// The state of the HTTP request to one learner. When the search starts over, a finished request is
+/// reset to `NotAsked`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HttpState {
     /// The learner has not been asked yet.

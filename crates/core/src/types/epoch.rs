@@ -61,11 +61,12 @@ pub struct Succession {
 /// limits count applied writes, not time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// After an idempotency key is used, learners remember it until the list of values has advanced
-    /// by this many indices.
+    /// Learners remember the idempotency key of a plain write until plain writes have appended this
+    /// many further values. They remember the key of a transaction for this many further
+    /// transactions.
     pub idempotency_window: u64,
-    /// Learners evict a session when the list of values has advanced by this many indices since the
-    /// session's last command.
+    /// Learners evict a session once more than this many writes have been applied since its last
+    /// command. Each key-value request counts as one, and so does each value of a plain write.
     pub session_window: u64,
     /// The maximum number of sessions. Opening one more evicts the session that has been idle
     /// longest.

@@ -51,8 +51,8 @@ impl FormatVersion {
     /// files.
     pub const VOLUMES: Self = Self(7);
 
-    /// The version in which an acceptor's journal marks its frames with a random number (salt), and
-    /// learners repair each other's damaged files.
+    /// The version in which acceptors and learners mark the frames in their segment files with a
+    /// random number (salt), and learners repair each other's damaged files.
     pub const REPAIRS: Self = Self(8);
 
     /// The version in which the log records which configuration file was last applied.

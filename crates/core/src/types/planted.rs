@@ -303,8 +303,7 @@ bugs! {
     CurrentReadsHistory,
     /// A watch counts as caught up before it has received the learner's newest revision.
     CurrentTooEarly,
-    /// A watch that has received everything counts as caught up only after the learner's next
-    /// revision.
+    /// A watch that has just caught up misses the events of the learner's next revision.
     CurrentTooLate,
     /// A watch still counts as caught up after its learner has skipped revisions by loading a
     /// snapshot.
@@ -413,7 +412,7 @@ bugs! {
     /// After its requests were lost, a learner fetches votes from acceptors although another
     /// learner has offered it a snapshot.
     FetchDespiteOffer,
-    /// A learner keeps loading snapshots that do not advance it, and never asks the acceptors.
+    /// A learner keeps requesting snapshots that it cannot use, and never asks the acceptors.
     TakeOffersForEver,
     /// While the gossip of any node is overdue, all nodes of a process gossip at their full rate.
     GossipStorm,
@@ -530,8 +529,8 @@ bugs! {
     /// An acceptor withholds trimmed votes that it still has on disk from a learner that has lost
     /// those slots.
     HideTrimmedVotes,
-    /// A learner that recovers a slot from the acceptors' votes takes the vote with the lowest
-    /// ballot.
+    /// A backup that is rebuilt from the surviving acceptors' votes takes the vote with the lowest
+    /// ballot in each slot.
     RecoverLowestBallot,
     /// A learner never returns to a checkpoint that it once could not read.
     LeaveStateAside,

@@ -351,9 +351,9 @@ impl ChainWriter {
     }
 
     /// Fetches the next increment from the learners and stores it. Ends the backup chain if no
-    /// learner has the slots that follow it. If `should_report_age` is set, the request also tells
-    /// the cluster how far the chain lags behind. Set that flag only if the chain's full backup is
-    /// stored and verified.
+    /// learner's log continues it. If `should_report_age` is set, the request also tells the
+    /// cluster how far the chain lags behind. Set that flag only if the chain's full backup is
+    /// stored and verified, and the check for lost objects has not failed.
     fn add_increment(
         &mut self,
         now: Instant,

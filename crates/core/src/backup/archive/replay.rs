@@ -139,9 +139,9 @@ pub(super) fn replay<W: Write>(
         let has_revision = target == Target::Revision(replay.last_verified.revision);
         match replay.replay_increment(&mut download) {
             Ok(()) => {}
-            // The replay has already reached the requested revision. The unreadable increment could
-            // only have appended to the list of values without raising the revision. So succeed,
-            // and just report the damage.
+            // The replay has already reached the requested revision. Without the unreadable
+            // increment, the result lacks at most some values that were appended to the list at
+            // that revision. So succeed, and just report the damage.
             Err(ReplayError::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {

@@ -18,8 +18,8 @@ pub enum Edit {
     Enable(bool),
     /// Adds a user without roles.
     AddUser(String, Credential),
-    /// Adds a user together with a role that only this user has. Repeating the edit changes
-    /// nothing.
+    /// Adds a user together with a dedicated role, which is named after the user and deleted with
+    /// it. Repeating the edit changes nothing.
     AddCaller(String, Credential, Role),
     /// Deletes a user, and its dedicated role if it has one.
     DeleteUser(String),
@@ -187,7 +187,7 @@ impl TableDraft<'_> {
         Ok(self.users_for_edit(name).entry(name.to_owned()).or_insert(user))
     }
 
-    /// Adds a user together with a role that only this user has.
+    /// Adds a user together with a new role that is named after the user.
     fn add_user_with_dedicated_role(
         &mut self,
         name: &str,
