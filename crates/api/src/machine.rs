@@ -120,10 +120,10 @@ impl Service for MachinePort {
             .map_or_else(|| self.shared.access.tls(), |rules| rules.tls.clone())
     }
 
-    /// Returns whether this port accepts HTTP/2 connections. A machine that refuses callers, for
-    /// example after its removal from the cluster, refuses HTTP/2 altogether. A gRPC client would
-    /// otherwise keep calling it, because such a client stays with any server that accepts its
-    /// connection.
+    /// Returns whether this port accepts HTTP/2 connections. While a machine refuses callers, for
+    /// example after its removal from the cluster, its port for callers also refuses HTTP/2. A gRPC
+    /// client would otherwise keep calling the machine, because such a client stays with any server
+    /// that accepts its connection.
     fn takes_http2(&self) -> bool {
         self.audience != PortAudience::Callers || self.shared.life.refusal().is_none()
     }

@@ -303,12 +303,13 @@ impl UsersService {
     }
 }
 
-/// Handles `GET /peer/users`, which another node calls before it enables authentication. Fails
-/// unless this node runs with `api.users`.
+/// Handles `GET /peer/users`, which another node calls before it enables authentication or rotates
+/// a token. A joining machine calls it to test its node key. Fails unless this node runs with
+/// `api.users`.
 pub(super) async fn report_users_support(shared: &Shared) -> HttpResult {
     check_users_supported(&shared.access)?;
-    // Authentication is about to be enabled. Fetch the replicated user table now, so that this node
-    // is then ready to authorize the callers from the token file.
+    // The calling node may be about to enable authentication. Fetch the replicated user table now,
+    // so that this node is then ready to authorize the callers from the token file.
     confirm_users(shared, None, USERS_REFRESH_TIMEOUT).await.ok();
     Ok(json_response(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
 }

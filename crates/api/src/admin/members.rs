@@ -240,8 +240,8 @@ impl MembersService {
             if leader.is_some_and(|ballot| ballot.proposer.node() == successor) {
                 return self.members().await;
             }
-            // If a third proposer now leads with a higher ballot, the requested successor has lost
-            // the election, and waiting longer is useless.
+            // If another proposer, possibly the previous leader, now leads with a higher ballot,
+            // the requested successor has lost the election, and waiting longer is useless.
             if leader > previous_ballot || Instant::now() >= deadline {
                 return Err(Problem::gateway_timeout("That proposer has not taken over")
                     .detail(format!("{name} was asked to lead, and does not"))

@@ -56,7 +56,8 @@ impl SseEventBuffer {
         }
     }
 
-    /// Writes the next piece of a revision whose changes are too large to arrive all at once.
+    /// Writes the next piece of a revision. A large revision arrives from the learner in pieces,
+    /// and `write_revision` splits a complete revision into pieces too.
     pub(super) fn write_revision_piece(&mut self, piece: Piece) {
         match piece {
             Piece::Begin { revision, .. } => {

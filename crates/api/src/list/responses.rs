@@ -24,7 +24,8 @@ pub(crate) struct ResponseBody<'a> {
     /// The proposal number of the ballot at which the value was chosen.
     proposal_number: u64,
     value: Option<&'a RawValue>,
-    /// When the learner learned the value.
+    /// When the learner delivered the value. From format version 10 on, a value that this node has
+    /// reloaded after a restart has the time at which the leader proposed it instead.
     learned_at: String,
     /// When this node received the learner's report.
     received_at: String,

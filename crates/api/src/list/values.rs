@@ -163,7 +163,9 @@ struct DeliveriesBody<'a> {
     deliveries: Vec<DeliveryBody<'a>>,
 }
 
-/// One entry of `DeliveriesBody`: a value, and the time at which it was learned.
+/// One entry of `DeliveriesBody`. Despite its name, `learned_at_ms` is the time at which the leader
+/// proposed the value. Before format version 10, it is the time at which this learner delivered the
+/// value.
 #[derive(Serialize)]
 struct DeliveryBody<'a> {
     #[serde(flatten)]

@@ -147,9 +147,9 @@ impl JoiningMachine<'_> {
                 JoinOutcome::Welcome(_, ref peer) => {
                     return self.check_peer_accepts_node_key(peer).await.map(|()| verdict);
                 }
-                // A machine has a fixed number only if it was added to the cluster's table of
-                // machines. So if the peer has no such table, the peer lags behind, or the cluster
-                // was restored. Retry for a while.
+                // A machine with a fixed number sends join requests here because it was added to
+                // the cluster's table of machines. So if the peer has no such table, the peer lags
+                // behind, or the cluster was restored. Retry for a while.
                 JoinOutcome::NoTable if self.has_fixed_machine_number && may_lag() => {
                     WAIT_REASON_NO_MACHINE_TABLE.to_owned()
                 }
