@@ -157,9 +157,9 @@ impl ClusterId {
         self.epoch.read().as_ref().map(|(digest, _)| *digest)
     }
 
-    /// Returns a copy of this identity for a port that other nodes do not call. The copy does not
-    /// record calls from another cluster with the same name, so such calls do not affect
-    /// `was_called_by_same_name_cluster` of the original.
+    /// Returns a copy of this identity for a port that other nodes do not call. If another cluster
+    /// with the same name calls that port, only the copy records the call, so
+    /// `was_called_by_same_name_cluster` of the original is not affected.
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_same_name_clusters(self) -> Self {

@@ -32,8 +32,8 @@ pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
 const NO_DIRECT_LEADER_FAULT: &str =
     "no leader reaches this node directly; check its address and the network";
 
-/// After the node starts, stale reads are held back until one linearizable read succeeds, but for
-/// at most this long.
+/// A node that was started with etcd's flags holds back stale reads until one linearizable read
+/// succeeds, but for at most this long.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// When another cluster with the same name contacts this machine, the machine suspects that it has

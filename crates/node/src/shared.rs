@@ -103,8 +103,8 @@ pub struct Shared {
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
     /// Whether this node is unable to reach a leader to forward writes to, and for how long.
     pub(super) cut_off: watch::Sender<Break>,
-    /// The current term, which etcd's API reports as a count of leaders. The learners announce it
-    /// to this client node.
+    /// The newest terms that the learners have announced to this client node, each with its first
+    /// revision. etcd's API reports them in place of Raft terms.
     #[doc(hidden)]
     pub terms: watch::Sender<KnownTerms>,
     /// The newest epoch that this node has been in. The node's status report lists its members.

@@ -18,8 +18,9 @@ use uuid::Uuid;
 use super::DiskError;
 
 /// Part of the name `TARGET.new-RANDOM.part`, which a temporary file gets in a directory that other
-/// processes may write. `RANDOM` has eight digits, like a date. So without this infix, the file of
-/// another backup with a date in its name could be mistaken for a temporary file of `TARGET`.
+/// processes may write. `RANDOM` has eight hexadecimal digits, so it can look like a date. Without
+/// this infix, the file of another backup with a date in its name could be mistaken for a temporary
+/// file of `TARGET`.
 const TEMPORARY_INFIX: &str = ".new-";
 /// The end of the name of a temporary file.
 const TEMPORARY_SUFFIX: &str = ".part";

@@ -39,8 +39,9 @@ pub(super) struct Credentials {
     pub(super) is_password: bool,
     /// Whether the token has the prefix of a login token.
     pub(super) is_login_token: bool,
-    /// For a login token, the unique id (generation) of its user. The id is stored here so that a
-    /// stream can continue after the login has expired.
+    /// For a login token, the generation of its user: a number that identifies the user together
+    /// with its password. The number is stored here so that a stream can continue after the login
+    /// has expired.
     pub(super) login_user_id: Option<u64>,
     /// The caller's client certificate, if it has presented one.
     pub(super) certificate: Option<Arc<Certificate>>,

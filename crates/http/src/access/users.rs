@@ -32,8 +32,8 @@ pub struct Users {
     pub used: Arc<Notify>,
 }
 
-/// Finds a user's unique id (its generation) by token or by common name, and the account by that
-/// id.
+/// Finds a user's id by token or by common name, and the account by that id. The id is the user's
+/// generation: a unique number that changes with the user's password.
 #[derive(Debug, Default)]
 struct UserIndex {
     /// Each user's name and account. The account is built on first use, because many users may

@@ -132,8 +132,9 @@ impl Connection {
             if let Some(from) = from.filter(|_| is_peer_upgrade(&request)) {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
-            // The connection must close if the caller's certificate is no longer valid, or if TLS
-            // has become required. This request is still served, because the caller could not know
+            // An encrypted connection must close if the caller's certificate is no longer valid, or
+            // if this node's certificate has expired. A plain connection must close if TLS has
+            // become required. This request is still served, because the caller could not know
             // that. The response announces the close.
             let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
             let busy = activity.mark_busy();

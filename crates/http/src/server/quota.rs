@@ -82,8 +82,8 @@ pub(crate) struct ConnectionQuota {
 }
 
 /// A request extension through which the service reports who the caller is. The server then charges
-/// the connection to that caller's quota of connections. A request has this extension if its
-/// connection is above the port's limit, or is not charged to any caller yet.
+/// the connection to that caller's quota of connections. A request has this extension if its port
+/// shares connections fairly among callers, and its connection is not charged to any caller yet.
 #[derive(Debug, Clone)]
 pub struct Claim(Weak<ConnectionQuota>);
 

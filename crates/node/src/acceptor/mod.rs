@@ -108,8 +108,9 @@ pub struct AcceptorHandle {
     inbox: AcceptorInbox,
     /// The acceptor's state, as its thread last published it.
     status: watch::Receiver<AcceptorStatus>,
-    /// Keeps the data directory locked if the journal is damaged. The acceptor's thread normally
-    /// holds the lock, but is not started in that case.
+    /// Keeps the data directory locked if the journal is damaged, and the acceptor cannot continue
+    /// under a replacement identity. The acceptor's thread normally holds the lock, but is not
+    /// started in that case.
     _locked_directory: Option<Arc<Directory>>,
 }
 

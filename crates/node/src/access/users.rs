@@ -85,8 +85,8 @@ impl Access {
             && let Some(users) = &self.guard.borrow().users
             && users.use_login(&token).is_none()
         {
-            // The login has expired in this node's copy of the user table, but another node may
-            // have extended it. So fetch the login again with the next lookup.
+            // The login has expired in this node's cache of logins, but another node may have
+            // extended it. So fetch the login again with the next lookup.
             self.user_table_lookups.add_to_next_lookup(token);
         }
     }

@@ -148,9 +148,9 @@ impl<'a> Permissions<'a> {
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
     fn should_refresh_after(&mut self, setback: Setback) -> bool {
         // A caller from the token file does not depend on the user table, but a refresh can still
-        // help it. Learners refuse requests without a `Pass`, the proof that permissions were
-        // checked. This node can attach one only after it has fetched a user table with at least
-        // one user.
+        // help it. Once authentication is enabled, learners refuse requests without a `Pass`, the
+        // proof that permissions were checked. This node can attach one only after it has fetched a
+        // user table that has been changed at least once.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
         (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
     }

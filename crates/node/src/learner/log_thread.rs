@@ -48,7 +48,7 @@ pub(super) struct LogThread {
     directory_path: PathBuf,
     /// Reports the free disk space, and whether the disk is full.
     space_reporter: SpaceReporter,
-    /// Runs checkpoints and deletions on another thread, one at a time.
+    /// Runs checkpoints, deletions and repairs on another thread, one at a time.
     jobs: BackgroundJobs,
     /// The delivered entries that are not on disk yet. On a full disk, they wait here.
     unwritten: UnwrittenEntries,

@@ -252,7 +252,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
 
-    /// Reports learners that are far behind, and slow disks.
+    /// Reports learners that are far behind, slow disks, acceptors and client nodes that are cut
+    /// off from the leader, and nodes that are reached only through a relay.
     pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
         for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
             let rate = self.progress.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);

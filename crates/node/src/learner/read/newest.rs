@@ -15,7 +15,7 @@ const SCANNED_LOG_BYTES_MAX: usize = 256 << 20;
 pub struct Wanted {
     /// The lowest index to consider.
     pub from: Index,
-    /// If set, only values that were written through this node match.
+    /// If set, only values that were written through the node with this id match.
     pub origin: Option<NodeId>,
     /// The maximum number of values to return.
     pub count_max: usize,

@@ -1,4 +1,4 @@
-//! Collects the replies to short reads, so that all replies for the same node are sent in one
+//! Collects the replies to short reads, so that several replies for the same node can share one
 //! message.
 
 use std::collections::BTreeMap;

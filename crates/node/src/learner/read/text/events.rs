@@ -106,8 +106,8 @@ impl Text {
         let from = self.next_index;
         let Selection { names, limit, has_values } = &filter.wanted;
         for (name, value) in entry.events_in(names, self.rest()) {
-            // The indices before this value have no values, so end this chunk of the response here.
-            // The reason for the gap is found when the next chunk is prepared.
+            // Some indices just before this value are missing, so end this chunk of the response
+            // here. The reason for the gap is found when the next chunk is prepared.
             if value.index != self.next_index {
                 return false;
             }
