@@ -11,7 +11,7 @@ use super::journal::{Journal, JournalError, Recovery, Storage};
 use super::message::{Space, ToAcceptor};
 use super::pre_vote::Voter;
 use super::recall::TrimmedVoteFetches;
-use super::scrub::{Check, Expected, FileId};
+use super::scrub::{Check, ExpectedContents, FileId};
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
@@ -93,7 +93,7 @@ impl<S: Storage> Durable<S> {
     ) -> Result<(Self, Vec<(C, EpochReply)>), JournalError> {
         let mut requests: Vec<(C, Request)> = requests.into_iter().collect();
         self.drop_requests_without_space(&mut requests);
-        self.journal.use_format(self.acceptor.format());
+        self.journal.set_format_version(self.acceptor.format());
         // When the disk is short of space, pretend that the journal is long, so that the acceptor
         // trims at every opportunity.
         self.acceptor.set_segment_count(if self.is_short_of_space {
@@ -164,7 +164,7 @@ impl<S: Storage> Durable<S> {
     /// Returns one integrity check for each segment. The caller may run the checks on any thread.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
-        self.journal.ends().map(|end| Check(Expected::Segment(end))).collect()
+        self.journal.segment_ends().map(|end| Check(ExpectedContents::Segment(end))).collect()
     }
 
     /// Records that the check of `file` has failed. Returns `true` if the journal still needs the
@@ -191,7 +191,7 @@ impl<S: Storage> Durable<S> {
         }
         let (bytes, votes) = self.acceptor.vote_bytes_and_count();
         let bytes = to_u64(bytes + votes * RECORD_OVERHEAD_BYTES_MAX);
-        if self.journal.has_next_segment() && self.journal.has_space_for_commands(bytes) {
+        if self.journal.try_reserve_next_segment() && self.journal.has_space_for_commands(bytes) {
             self.journal =
                 self.journal.replace(&self.acceptor.state_as_records(), self.acceptor.summary())?;
             self.damaged_segments.clear();
@@ -208,7 +208,7 @@ impl<S: Storage> Durable<S> {
         {
             Space::JournalFull
         } else if self.is_short_of_space {
-            self.journal.space_in_reserve()
+            self.journal.shortage_severity()
         } else {
             Space::Enough
         }

@@ -25,6 +25,7 @@ pub(super) struct RecentMinimum {
 }
 
 impl RecentMinimum {
+    /// Adds a sample. When this completes a group of samples, the previous group is forgotten.
     pub(super) fn add(&mut self, sample: Duration) {
         self.current_group_min =
             Some(self.current_group_min.map_or(sample, |minimum| minimum.min(sample)));

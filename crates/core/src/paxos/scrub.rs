@@ -30,16 +30,16 @@ pub enum FileId {
 
 /// An integrity check of one file: names the file, and what it must contain.
 #[derive(Debug, Clone)]
-pub struct Check(pub(super) Expected);
+pub struct Check(pub(super) ExpectedContents);
 
 /// What a file must contain to pass its check.
 #[derive(Debug, Clone)]
-pub(super) enum Expected {
+pub(super) enum ExpectedContents {
     /// The file must be a journal segment of full size, whose records are intact up to this
     /// position.
     Segment(SegmentEnd),
     /// The file must be a complete value file.
-    Volume(ValueFile),
+    ValueFile(ValueFile),
     /// The file must be a checkpoint or a snapshot with a correct checksum.
     State(FileId),
     /// The file named `start`, which says where the log begins, must name this position or a later
@@ -53,10 +53,10 @@ impl Check {
     #[must_use]
     pub const fn file(&self) -> FileId {
         match &self.0 {
-            Expected::Segment(end) => FileId::Log(end.generation),
-            Expected::Volume(value_file) => FileId::Log(value_file.generation()),
-            Expected::State(file) => *file,
-            Expected::Start(_) => FileId::Start,
+            ExpectedContents::Segment(end) => FileId::Log(end.generation),
+            ExpectedContents::ValueFile(value_file) => FileId::Log(value_file.generation()),
+            ExpectedContents::State(file) => *file,
+            ExpectedContents::Start(_) => FileId::Start,
         }
     }
 
@@ -68,15 +68,15 @@ impl Check {
     pub fn passes(&self, reader: &impl LogReader) -> Result<bool, StorageError> {
         let read = || reader.read_file(self.file());
         Ok(match &self.0 {
-            Expected::Segment(end) => {
+            ExpectedContents::Segment(end) => {
                 reader.is_complete(self.file())?
-                    && read()?.is_some_and(|file| end.is_reached_by(&file))
+                    && read()?.is_some_and(|file| end.is_intact_in(&file))
             }
-            Expected::Volume(value_file) => read()?.is_some_and(|file| {
+            ExpectedContents::ValueFile(value_file) => read()?.is_some_and(|file| {
                 is_intact_value_file(&file, value_file.generation(), value_file.bytes)
             }),
-            Expected::State(file) => reader.is_complete(*file)?,
-            Expected::Start(oldest) => read()?.map_or(oldest.is_none(), |bytes| {
+            ExpectedContents::State(file) => reader.is_complete(*file)?,
+            ExpectedContents::Start(oldest) => read()?.map_or(oldest.is_none(), |bytes| {
                 let is_recent =
                     |found: LogStart| !oldest.as_ref().is_some_and(|start| found.is_before(start));
                 LogStart::decode(&bytes).is_some_and(is_recent)
@@ -110,7 +110,7 @@ impl FileId {
         let neighbour =
             if matches!(self, Self::Log(_)) { Self::Log(next) } else { Self::Aside(next) };
         let next_salt =
-            reader.read_file(neighbour)?.and_then(|bytes| Salvaged::salt_in(&bytes, next));
+            reader.read_file(neighbour)?.and_then(|bytes| Salvaged::read_salt(&bytes, next));
         Ok(Salvaged::of_segment(&file, generation, next_salt.or(salt)))
     }
 }
@@ -165,7 +165,7 @@ pub fn newest_summary(
 ) -> Result<Result<Option<Summary>, Unreadable>, StorageError> {
     for &generation in segments.iter().rev() {
         let found = FileId::Log(generation).salvage(reader, None)?;
-        if found.is_newer {
+        if found.is_from_newer_binary {
             return Ok(Err(Unreadable));
         }
         if let Some(Record::Summary(summary)) = found.records.into_iter().next() {

@@ -23,7 +23,7 @@ const ANNOUNCEMENT_REQUEST_NUMBER: u64 = 0;
 const REMEMBERED_TERMS_MAX: usize = 16;
 
 /// The first wait before a learner announces its term again.
-const FIRST_REANNOUNCE_DELAY: Duration = Duration::from_secs(1);
+const FIRST_TERM_REANNOUNCE_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides when a learner announces its term (etcd's `raft_term`) to the client nodes.
 ///
@@ -43,7 +43,7 @@ impl Announcer {
             return false;
         }
         let mut repeats = last.map(|(.., repeats)| repeats).unwrap_or_default();
-        let until = now + repeats.wait(FIRST_REANNOUNCE_DELAY);
+        let until = now + repeats.wait(FIRST_TERM_REANNOUNCE_DELAY);
         repeats.grow();
         self.0 = Some((term, until, repeats));
         true
@@ -113,7 +113,7 @@ mod tests {
         let mut term = Term::FIRST;
         term.number += 1;
         let is_due = |&second: &u32| {
-            announcer.announces(Instant::default() + second * FIRST_REANNOUNCE_DELAY, term)
+            announcer.announces(Instant::default() + second * FIRST_TERM_REANNOUNCE_DELAY, term)
         };
         assert_eq!((0..50).filter(is_due).collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 47]);
     }

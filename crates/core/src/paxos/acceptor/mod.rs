@@ -360,7 +360,7 @@ impl Acceptor {
                 Pending::in_order(Reply::HighestVote { nonce: *nonce, slot: self.highest_vote() })
             }
             ToAcceptor::Fetch { from_slot } => {
-                let (votes, next_slot) = self.vote_page(*from_slot);
+                let (votes, next_slot) = self.page_of_votes(*from_slot);
                 Pending::in_order(Reply::Votes {
                     from_slot: *from_slot,
                     votes,
@@ -481,7 +481,7 @@ impl Acceptor {
             return nack(ballot, None, Refusal::Promised(promised));
         }
         self.raise_promise(ballot);
-        let (accepted, next_slot) = self.vote_page(from_slot);
+        let (accepted, next_slot) = self.page_of_votes(from_slot);
         let led = accepted
             .iter()
             .filter_map(|vote| Some((vote.slot, *self.replaced_leader_ballots.get(&vote.slot)?)))
@@ -631,7 +631,7 @@ impl Acceptor {
 
     /// Returns one page of the votes from `from_slot` on, and the first slot of the next page, if
     /// there is one. A page has at least one vote, however large.
-    fn vote_page(&self, from_slot: Slot) -> (Vec<Accepted>, Option<Slot>) {
+    fn page_of_votes(&self, from_slot: Slot) -> (Vec<Accepted>, Option<Slot>) {
         let mut page: Vec<Accepted> = Vec::new();
         let mut bytes = 0;
         for (slot, accepted) in self.votes.range(from_slot..) {

@@ -42,6 +42,7 @@ pub(super) struct Input {
 }
 
 impl Input {
+    /// Decodes one value from the front of the remaining bytes.
     pub(super) fn take<T: Encodable>(&mut self) -> Result<T, DecodeError> {
         T::take(self)
     }
@@ -156,18 +157,18 @@ impl Store {
     /// # Errors
     /// If `bytes` is not exactly one store.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        Self::of_pieces(decode::<Vec<Piece>>(bytes)?.into_iter())
+        Self::from_pieces(decode::<Vec<Piece>>(bytes)?.into_iter())
     }
 
     /// Restores a store from the single-piece encoding that binaries of format version 5 wrote.
     pub(in crate::paxos) fn decode_whole(bytes: Bytes) -> Result<Self, DecodeError> {
         let LegacyStore { beginning, leases, oldest, changes } = decode(bytes)?;
         let first = [Piece::Beginning(beginning), Piece::Leases(leases), Piece::Entries(oldest)];
-        Self::of_pieces(first.into_iter().chain(changes.into_iter().map(Piece::Entries)))
+        Self::from_pieces(first.into_iter().chain(changes.into_iter().map(Piece::Entries)))
     }
 
     /// Rebuilds a store from the pieces of its snapshot.
-    fn of_pieces(mut pieces: impl Iterator<Item = Piece>) -> Result<Self, DecodeError> {
+    fn from_pieces(mut pieces: impl Iterator<Item = Piece>) -> Result<Self, DecodeError> {
         let mut store =
             pieces.next().as_ref().and_then(Restoring::begin).ok_or(DecodeError::Keys)?;
         pieces.try_for_each(|piece| store.add(piece)).ok_or(DecodeError::Keys)?;

@@ -327,6 +327,7 @@ impl Record {
         }
     }
 
+    /// Returns the byte that identifies the type of this record on disk.
     const fn kind(&self) -> u8 {
         match self {
             Self::Summary(Summary::Acceptor { .. }) => ACCEPTOR_SUMMARY,
@@ -340,6 +341,7 @@ impl Record {
         }
     }
 
+    /// Returns the layout (encoding version) in which this record is stored.
     fn layout(&self) -> u8 {
         match self {
             Self::Summary(summary) => summary.layout(),
@@ -363,6 +365,7 @@ impl Summary {
         }
     }
 
+    /// Returns the layout (encoding version) in which this record is stored.
     fn layout(&self) -> u8 {
         let epoch = match self {
             Self::Acceptor { epoch, .. } => epoch.as_ref().map(|(epoch, _)| epoch),

@@ -296,7 +296,7 @@ pub(in crate::paxos) fn encode_session(id: SessionId, session: &Session) -> Sess
         id: Bytes::copy_from_slice(id.0.as_bytes()),
         origin: u32::from(session.origin.get()),
         opened_slot: session.opened.get(),
-        last_use_age: session.last_use.age.get(),
+        last_use_age: session.last_use.logical_time.get(),
         last_use_number: session.last_use.number,
         is_used: session.is_used,
         lowest_open: session.lowest_open.0,
@@ -366,7 +366,10 @@ pub(in crate::paxos) fn decode_session(bytes: SessionBytes) -> Option<(SessionId
     let session = Session {
         origin: NodeId::new(u64::from(bytes.origin)).ok()?,
         opened: Slot::new(bytes.opened_slot),
-        last_use: LastUse { number: bytes.last_use_number, age: Index::new(bytes.last_use_age) },
+        last_use: LastUse {
+            number: bytes.last_use_number,
+            logical_time: Index::new(bytes.last_use_age),
+        },
         is_used: bytes.is_used,
         lowest_open: Sequence(bytes.lowest_open),
         outcomes,

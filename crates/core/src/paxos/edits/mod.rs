@@ -43,7 +43,7 @@ pub struct Edits {
     /// The members that the configuration file lists now.
     listed_now: Members,
     /// The newest epoch that this proposer has been in.
-    epoch: u64,
+    epoch_number: u64,
     /// The acceptors of all epochs that this proposer has been in.
     acceptors_ever_seen: BTreeSet<AcceptorId>,
 }
@@ -62,7 +62,7 @@ struct GossipReport {
     /// A digest of the members that the configuration file lists.
     listed_members_digest: u64,
     /// The number of the epoch in which `difference` is still pending.
-    epoch: u64,
+    epoch_number: u64,
     /// The nodes that the edit of the configuration file adds and removes.
     difference: MembersDifference,
 }
@@ -100,7 +100,7 @@ impl Edits {
         Self {
             listed_before_edit: now.clone(),
             listed_now: now,
-            epoch: 0,
+            epoch_number: 0,
             acceptors_ever_seen: BTreeSet::new(),
         }
     }
@@ -120,8 +120,8 @@ impl Edits {
     /// undo it. The edit is also forgotten if the proposer has missed an epoch, because the missed
     /// epoch may have applied it.
     pub fn settle(&mut self, epoch: &Epoch) {
-        let has_missed = self.epoch > 0 && epoch.number() > self.epoch + 1;
-        self.epoch = epoch.number();
+        let has_missed = self.epoch_number > 0 && epoch.number() > self.epoch_number + 1;
+        self.epoch_number = epoch.number();
         self.acceptors_ever_seen.extend(epoch.acceptors.keys());
         let present = Members::of(epoch);
         if has_missed || self.apply_difference(&self.pending_difference(), &present) == present {
@@ -158,7 +158,7 @@ impl Edits {
         let mut next = self.apply_difference(&mine.difference, &present);
         // A leader that started after the configuration file was edited has not seen the edit
         // itself. It learns of the edit from the reports that the other proposers gossip.
-        for theirs in same_file.values().filter(|theirs| theirs.epoch == mine.epoch) {
+        for theirs in same_file.values().filter(|theirs| theirs.epoch_number == mine.epoch_number) {
             next = self.apply_difference(&theirs.difference, &next);
         }
         if next == present {
@@ -202,7 +202,8 @@ impl Edits {
         next
     }
 
-    fn own_report(&self, epoch: u64) -> GossipReport {
+    /// Returns what this proposer publishes by gossip about its configuration file.
+    fn own_report(&self, epoch_number: u64) -> GossipReport {
         let mut digest = Hash64::default();
         for acceptor in &self.listed_now.acceptors {
             digest.update(&[b'a', acceptor.node().get()]);
@@ -212,7 +213,7 @@ impl Edits {
         }
         GossipReport {
             listed_members_digest: digest.digest(),
-            epoch,
+            epoch_number,
             difference: self.pending_difference(),
         }
     }
@@ -251,8 +252,8 @@ impl fmt::Display for GossipReport {
     /// Writes the digest, the epoch number, and the ids of the added and removed nodes. For
     /// example: `83b1c20f5a6d7e94 1 +11 -4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { listed_members_digest: listed, epoch, difference } = self;
-        write!(f, "{listed:016x} {epoch}")?;
+        let Self { listed_members_digest: listed, epoch_number, difference } = self;
+        write!(f, "{listed:016x} {epoch_number}")?;
         let added = difference.added.iter().map(|node| ('+', node));
         let removed = difference.removed.iter().map(|node| ('-', node));
         added
@@ -268,7 +269,7 @@ impl FromStr for GossipReport {
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut words = text.split(' ');
         let listed = words.next().and_then(|word| u64::from_str_radix(word, 16).ok()).ok_or(())?;
-        let epoch = words.next().and_then(|word| word.parse().ok()).ok_or(())?;
+        let epoch_number = words.next().and_then(|word| word.parse().ok()).ok_or(())?;
         let mut difference = MembersDifference::default();
         for word in words {
             let (is_added, node) = match word.strip_prefix('+') {
@@ -279,7 +280,7 @@ impl FromStr for GossipReport {
             let side = if is_added { &mut difference.added } else { &mut difference.removed };
             side.insert(node);
         }
-        Ok(Self { listed_members_digest: listed, epoch, difference })
+        Ok(Self { listed_members_digest: listed, epoch_number, difference })
     }
 }
 
@@ -317,7 +318,7 @@ mod tests {
         Edits {
             listed_before_edit: members(before, &[7]),
             listed_now: members(now, &[7]),
-            epoch: 1,
+            epoch_number: 1,
             acceptors_ever_seen: BTreeSet::new(),
         }
     }

@@ -130,7 +130,7 @@ pub struct Gateway {
     /// The nodes to which a link is up.
     links_up: BTreeSet<NodeId>,
     /// The ballot of the current leader, if known.
-    leader: Option<Ballot>,
+    leader_ballot: Option<Ballot>,
     /// Counts the attempts without a known leader, which go to the proposers in round-robin order.
     proposer_round_robin: usize,
     /// All commands without a known outcome.
@@ -185,7 +185,7 @@ impl Gateway {
             epoch: None,
             proposers: BTreeSet::new(),
             links_up: BTreeSet::new(),
-            leader: None,
+            leader_ballot: None,
             proposer_round_robin: 0,
             open_commands: BTreeMap::new(),
             unsent_commands: BTreeSet::new(),
@@ -426,7 +426,7 @@ impl Gateway {
     pub fn status(&self) -> GatewayStatus {
         GatewayStatus {
             in_flight: self.open_commands.len(),
-            leader: self.leader,
+            leader: self.leader_ballot,
             ready: self.session_state == SessionState::Open,
         }
     }
@@ -526,10 +526,10 @@ impl Gateway {
     fn on_leading(&mut self, ballot: Ballot) {
         // The leader repeats its announcement with every heartbeat, and a former leader may not
         // know yet that it was replaced.
-        if Some(ballot) <= self.leader {
+        if Some(ballot) <= self.leader_ballot {
             return;
         }
-        self.leader = Some(ballot);
+        self.leader_ballot = Some(ballot);
         // Send everything that is open to the new leader. A command is applied only once, even if
         // it is sent twice.
         self.resend_all();
@@ -538,12 +538,12 @@ impl Gateway {
     /// Handles commands that `proposer` has refused or abandoned. Records the `reason`, and forgets
     /// `proposer` as the leader if the reason shows that it no longer leads.
     fn on_commands_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
-        let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
+        let was_leader = self.leader_ballot.is_some_and(|ballot| ballot.proposer == proposer);
         // Only a leader gives these reasons, so they show that the proposer still leads.
         let is_leader = is_permanent_refusal(&reason)
             || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
-            self.leader = None;
+            self.leader_ballot = None;
             self.retry_all_soon(now);
         }
         if !is_leader {
@@ -594,8 +594,8 @@ impl Gateway {
     /// Handles a broken link. If `node` is the leader, forgets it and retries all commands soon.
     fn on_link_down(&mut self, now: Instant, node: NodeId) {
         self.links_up.remove(&node);
-        if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
-            self.leader = None;
+        if self.leader_ballot.is_some_and(|ballot| ballot.proposer.node() == node) {
+            self.leader_ballot = None;
             self.retry_all_soon(now);
         }
     }
@@ -699,7 +699,7 @@ impl Gateway {
     /// cancellation to make the outcome final.
     fn give_up(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
         // A write that flow control still holds back was never sent, so no proposer has refused it.
-        let is_held = self.leader.is_some() && self.held_writes.contains(&sequence);
+        let is_held = self.leader_ballot.is_some() && self.held_writes.contains(&sequence);
         let reason =
             if is_held { Some(RejectReason::Busy) } else { self.last_reject_reason.clone() };
         let Some(request) = self.open_commands.get_mut(&sequence) else { return };
@@ -840,7 +840,7 @@ impl Gateway {
     /// Returns where to send the next attempt: the leader if known, or else the next reachable
     /// proposer in round-robin order.
     fn next_proposer(&mut self) -> Option<ProposerId> {
-        if let Some(ballot) = self.leader {
+        if let Some(ballot) = self.leader_ballot {
             return Some(ballot.proposer);
         }
         let reachable: Vec<ProposerId> = self

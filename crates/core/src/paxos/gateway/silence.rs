@@ -113,7 +113,7 @@ impl Gateway {
     /// Handles that `node` has become reachable. If it is the leader, resends all commands, because
     /// earlier attempts were probably lost.
     pub(super) fn resend_all_if_leader(&mut self, node: NodeId) {
-        if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
+        if self.leader_ballot.is_some_and(|ballot| ballot.proposer.node() == node) {
             self.resend_all();
         }
     }

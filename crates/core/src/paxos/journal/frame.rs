@@ -195,12 +195,12 @@ pub(super) fn push_without_commands<'a>(
 /// Fills in the header of the frame, and pads the frame to a multiple of eight bytes.
 pub(super) fn fill_in_header(frame: &mut BytesMut, stamp: FrameStamp) {
     let (header, payload) = frame.split_at_mut(HEADER_BYTES);
-    header.copy_from_slice(&header_of(&[payload], stamp));
+    header.copy_from_slice(&encode_header(&[payload], stamp));
     frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
 }
 
 /// Returns the header of a frame whose payload is the concatenation of these parts.
-pub(super) fn header_of(payload: &[&[u8]], stamp: FrameStamp) -> [u8; HEADER_BYTES] {
+pub(super) fn encode_header(payload: &[&[u8]], stamp: FrameStamp) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     let (mut front, checked) = bytes.split_at_mut(CHECKSUM_START_OFFSET);
     let length: usize = payload.iter().map(|part| part.len()).sum();

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::frame::{ALIGNMENT, FrameReader, FrameScanResult, HEADER_BYTES};
 use super::{
-    ACT_READ_SEGMENT, Extent, FIRST_READ_BYTES, Generation, JournalError, Position, Storage,
+    Extent, FIRST_READ_BYTES, Generation, JournalError, Position, READ_SEGMENT_OPERATION, Storage,
     StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
@@ -73,7 +73,7 @@ impl BadSectors {
         {
             return Ok(true);
         }
-        Err(JournalError::storage(ACT_READ_SEGMENT, Position { offset, ..end })(error))
+        Err(JournalError::storage(READ_SEGMENT_OPERATION, Position { offset, ..end })(error))
     }
 }
 

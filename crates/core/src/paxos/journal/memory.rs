@@ -33,15 +33,15 @@ pub(crate) struct MemoryStorage {
     pub(crate) segment_bytes: usize,
     pub(crate) segments: BTreeMap<Generation, Segment>,
     /// The contents of retired segments, which new segments reuse.
-    pub(crate) spares: Vec<Vec<u8>>,
+    pub(crate) retired_segments: Vec<Vec<u8>>,
     /// How many writes were made.
-    pub(crate) writes: usize,
+    pub(crate) write_count: usize,
     /// The segment, offset and bytes of the last write.
     pub(crate) last_write: Option<(Generation, usize, Vec<u8>)>,
     /// How many syncs were made.
-    pub(crate) syncs: usize,
+    pub(crate) sync_count: usize,
     /// The segments that recovery has announced with `on_replay`, in order.
-    pub(crate) replayed: Vec<Generation>,
+    pub(crate) replayed_segments: Vec<Generation>,
     /// How many more syncs succeed before one fails.
     pub(crate) syncs_left: Option<usize>,
 }
@@ -59,22 +59,23 @@ impl MemoryStorage {
         after
     }
 
-    /// Returns the storage as a crash during the last write of `after` would leave it. Of that
-    /// write, only the bytes for whose index `kept` returns true are on disk.
-    pub(crate) fn torn(&self, after: &Self, kept: impl Fn(usize) -> bool) -> Self {
+    /// Simulates a crash in the middle of a write, and returns the resulting storage. `self` is the
+    /// storage before that write, and `after` is the storage once the write is done. A byte of the
+    /// write reaches the disk only if `kept` returns `true` for its offset within the write.
+    pub(crate) fn with_torn_write(&self, after: &Self, kept: impl Fn(usize) -> bool) -> Self {
         let mut torn = self.crashed();
         let (generation, offset, written) = after.last_write.clone().unwrap();
         if !torn.segments.contains_key(&generation) {
             torn.create(generation).unwrap();
         }
         for (nth, byte) in written.into_iter().enumerate().filter(|(nth, _)| kept(*nth)) {
-            torn.bytes_of(generation.get())[offset + nth] = byte;
+            torn.synced_bytes_mut(generation.get())[offset + nth] = byte;
         }
         torn
     }
 
     /// Returns the synced bytes of a segment, so that a test can damage them.
-    pub(crate) fn bytes_of(&mut self, generation: u64) -> &mut Vec<u8> {
+    pub(crate) fn synced_bytes_mut(&mut self, generation: u64) -> &mut Vec<u8> {
         &mut self.segments.get_mut(&Generation::new(generation)).unwrap().durable
     }
 
@@ -115,11 +116,11 @@ impl Storage for MemoryStorage {
     }
 
     fn on_replay(&mut self, generation: Generation) {
-        self.replayed.push(generation);
+        self.replayed_segments.push(generation);
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
-        let durable = self.spares.pop().unwrap_or_else(|| vec![0; self.segment_bytes]);
+        let durable = self.retired_segments.pop().unwrap_or_else(|| vec![0; self.segment_bytes]);
         assert!(
             self.segments.insert(generation, Segment { durable, unsynced: vec![] }).is_none(),
             "a generation is used once"
@@ -133,7 +134,7 @@ impl Storage for MemoryStorage {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
-        self.writes += 1;
+        self.write_count += 1;
         let offset = usize::try_from(offset).map_err(StorageError::new)?;
         let segment = self.segment(generation)?;
         assert!(offset + bytes.len() <= segment.durable.len(), "a write stays in its segment");
@@ -148,7 +149,7 @@ impl Storage for MemoryStorage {
             Some(left) => *left -= 1,
             None => {}
         }
-        self.syncs += 1;
+        self.sync_count += 1;
         let segment = self.segment(generation)?;
         segment.durable = segment.visible_bytes();
         segment.unsynced.clear();
@@ -158,7 +159,7 @@ impl Storage for MemoryStorage {
     fn retire(&mut self, generation: Generation) -> Result<(), StorageError> {
         assert_eq!(self.segments.keys().next(), Some(&generation), "the oldest goes first");
         let segment = self.segments.remove(&generation);
-        self.spares.extend(segment.map(|segment| segment.durable));
+        self.retired_segments.extend(segment.map(|segment| segment.durable));
         Ok(())
     }
 }

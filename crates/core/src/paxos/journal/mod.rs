@@ -100,12 +100,12 @@ impl fmt::Display for Position {
 }
 
 /// Names the failed operation in a [`JournalError::Storage`] when recovery cannot read a segment.
-/// Only this operation and `ACT_GET_SEGMENT_SIZE` can indicate damage; see
+/// Only this operation and `GET_SEGMENT_SIZE_OPERATION` can indicate damage; see
 /// [`JournalError::is_damage`].
-const ACT_READ_SEGMENT: &str = "read a segment";
+const READ_SEGMENT_OPERATION: &str = "read a segment";
 /// Names the failed operation in a [`JournalError::Storage`] when recovery cannot get the size of a
 /// segment.
-const ACT_GET_SEGMENT_SIZE: &str = "measure a segment";
+const GET_SEGMENT_SIZE_OPERATION: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
 /// commit, and perhaps a torn batch after it.
@@ -170,7 +170,8 @@ impl JournalError {
         match self {
             Self::Damaged { .. } | Self::Missing { .. } | Self::Refused { .. } => true,
             Self::Storage { act, source, .. } => {
-                [ACT_READ_SEGMENT, ACT_GET_SEGMENT_SIZE].contains(act) && source.is_bad_sector()
+                [READ_SEGMENT_OPERATION, GET_SEGMENT_SIZE_OPERATION].contains(act)
+                    && source.is_bad_sector()
             }
             Self::TooLarge { .. } | Self::SegmentSize { .. } => false,
         }
@@ -603,7 +604,7 @@ impl<S: Storage> Journal<S> {
             retention_floor: self.retention_floor,
             salt: self.salt,
         };
-        let header = frame::header_of(&parts, stamp);
+        let header = frame::encode_header(&parts, stamp);
         parts.insert(0, &header);
 
         let end = offset + u64::try_from(frame::frame_bytes(payload)).unwrap_or(u64::MAX);
@@ -721,7 +722,7 @@ impl<F: FnOnce() -> Summary> LazySummary<F> {
 /// copies the values that they appended to the list into such a file. A value file is read like a
 /// segment. But it is written all at once, so its batch headers need no sequence number, and no
 /// random marker (salt) to tell them from stale data.
-pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
+pub(crate) fn encode_value_file_batch(generation: Generation, records: &[Record]) -> BytesMut {
     let mut batch = BytesMut::new();
     frame::reserve_header(&mut batch);
     for record in records {

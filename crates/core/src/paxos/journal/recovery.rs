@@ -23,8 +23,8 @@ use super::frame::{
 };
 use super::harmless::{self, BadSectors};
 use super::{
-    ACT_GET_SEGMENT_SIZE, ACT_READ_SEGMENT, Extent, FIRST_READ_BYTES, Generation, Journal,
-    JournalError, Position, SegmentInfo, StagedRecord, Storage, StorageError,
+    Extent, FIRST_READ_BYTES, GET_SEGMENT_SIZE_OPERATION, Generation, Journal, JournalError,
+    Position, READ_SEGMENT_OPERATION, SegmentInfo, StagedRecord, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::Ballot;
@@ -205,7 +205,7 @@ fn check_not_truncated<S: Storage>(
         let position = Position { generation, offset: 0 };
         let extent = storage
             .extent(generation)
-            .map_err(JournalError::storage(ACT_GET_SEGMENT_SIZE, position))?;
+            .map_err(JournalError::storage(GET_SEGMENT_SIZE_OPERATION, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
             // The storage reports the segment as truncated, but the file has its full length. So
@@ -384,7 +384,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         let position = Position { generation, offset: 0 };
         let found = FrameReader::new(segment_read_fn(storage, generation), FIRST_READ_BYTES)
             .read_frame_at(0)
-            .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
+            .map_err(JournalError::storage(READ_SEGMENT_OPERATION, position))?;
         match found {
             FrameScanResult::ValidFrame(valid_frame) => {
                 self.replay_batch(position, &valid_frame, true)
@@ -477,7 +477,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         let bad_frame_reason = loop {
             let found = frames
                 .read_frame_at(position.offset)
-                .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
+                .map_err(JournalError::storage(READ_SEGMENT_OPERATION, position))?;
             match found {
                 // A stale batch from the previous use of this file: the current batches end here.
                 FrameScanResult::ValidFrame(valid_frame)
@@ -509,7 +509,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
                 position.offset,
                 ExpectedBatch { generation, sequence: expected, salt: self.state.salt },
             )
-            .map_err(JournalError::storage(ACT_READ_SEGMENT, position))?;
+            .map_err(JournalError::storage(READ_SEGMENT_OPERATION, position))?;
         if sectors.are_harmless(position, bad_frame_reason.is_none())? {
             self.last_segment_with_bad_sectors = Some(generation);
         }

@@ -29,7 +29,7 @@ pub(crate) struct SegmentEnd {
 
 impl SegmentEnd {
     /// Returns whether `file` has all batches of the segment, undamaged.
-    pub(crate) fn is_reached_by(self, file: &Bytes) -> bool {
+    pub(crate) fn is_intact_in(self, file: &Bytes) -> bool {
         let mut batches = leading_intact_batches(file, self.generation);
         batches
             .find(|batch| batch.stamp.sequence == self.last_batch_sequence)
@@ -61,7 +61,7 @@ pub(crate) struct Salvaged {
     pub(crate) records: Vec<Record>,
     /// Whether an intact batch has records that this binary cannot decode, which means that a newer
     /// binary wrote it.
-    pub(crate) is_newer: bool,
+    pub(crate) is_from_newer_binary: bool,
     /// Whether damage was found before, between or directly after the records.
     pub(crate) has_gaps: bool,
     /// The random number in the batch headers of the journal that wrote the file, if it is known.
@@ -91,7 +91,7 @@ impl Salvaged {
 
     /// Returns the journal's random salt from the first batch header of a segment. `None` if that
     /// batch is damaged or has no salt.
-    pub(crate) fn salt_in(file: &Bytes, generation: Generation) -> Option<Salt> {
+    pub(crate) fn read_salt(file: &Bytes, generation: Generation) -> Option<Salt> {
         leading_intact_batches(file, generation).next()?.stamp.salt
     }
 
@@ -114,7 +114,7 @@ impl Salvaged {
             {
                 match batch.records() {
                     Ok(records) => found.records.extend(records),
-                    Err(_) => found.is_newer = true,
+                    Err(_) => found.is_from_newer_binary = true,
                 }
                 offset = batch.end;
                 expected.salt = batch.stamp.salt;

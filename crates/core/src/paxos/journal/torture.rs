@@ -20,7 +20,10 @@ fn a_batch_without_records_does_not_use_the_disk() {
     let refusals = vec![Pending::in_order(1), Pending::in_order(2)];
     let (journal, replies) = journal.commit(refusals, || unreachable!("no segment")).unwrap();
     assert_eq!(replies, [1, 2]);
-    assert_eq!((journal.storage.writes, journal.storage.syncs, journal.bytes_in_use()), (0, 0, 0));
+    assert_eq!(
+        (journal.storage.write_count, journal.storage.sync_count, journal.bytes_in_use()),
+        (0, 0, 0)
+    );
 }
 
 #[test]
@@ -33,9 +36,9 @@ fn a_batch_needs_one_write_and_one_sync_and_keeps_the_order_of_replies() {
     ];
     let (journal, replies) = journal.commit(batch, || summary(1)).unwrap();
     assert_eq!(replies, [(1, "vote"), (2, "refusal"), (3, "another vote")]);
-    assert_eq!((journal.storage.writes, journal.storage.syncs), (1, 1));
+    assert_eq!((journal.storage.write_count, journal.storage.sync_count), (1, 1));
     let (journal, _) = journal.append(&[vote(3, 9)], || unreachable!("it is open")).unwrap();
-    assert_eq!((journal.storage.writes, journal.storage.syncs), (2, 2));
+    assert_eq!((journal.storage.write_count, journal.storage.sync_count), (2, 2));
 }
 
 #[test]
@@ -51,7 +54,7 @@ fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
             &mut forged,
             FrameStamp { generation, sequence: 3, retention_floor, salt },
         );
-        disk.bytes_of(1)[400..][..forged.len()].copy_from_slice(&forged);
+        disk.synced_bytes_mut(1)[400..][..forged.len()].copy_from_slice(&forged);
         assert_eq!(reopen(disk).is_err(), salt == own, "{salt:?}");
     }
 }
@@ -64,7 +67,7 @@ fn a_journal_without_a_salt_loses_only_the_batch_with_a_flipped_bit() {
         (journal, positions) = journal.append(&[vote(slot, 9)], || summary(1)).unwrap();
         offsets.push(usize::try_from(positions[0].offset).unwrap());
     }
-    let mut file = journal.storage.crashed().bytes_of(1).clone();
+    let mut file = journal.storage.crashed().synced_bytes_mut(1).clone();
     file[offsets[1] + HEADER_BYTES + 9] ^= 1;
     let found = super::Salvaged::of_segment(&file.into(), Generation::FIRST, None);
     assert_eq!(found.records[1..], [vote(1, 9), vote(3, 9)]);
@@ -79,7 +82,7 @@ fn the_storage_is_told_which_segments_are_replayed() {
     let (disk, all) = (journal.storage.crashed(), journal.storage.segments());
     assert!(all.len() > 3, "{all:?}");
     let (journal, _) = Journal::open(disk, Some(all[1]), |_, _| Ok(())).unwrap();
-    assert_eq!(journal.storage.replayed, all[1..]);
+    assert_eq!(journal.storage.replayed_segments, all[1..]);
 }
 
 #[test]
@@ -178,7 +181,7 @@ fn a_journal_with_zeros_from_any_byte_on_keeps_the_batches_before_it_or_is_refus
     for generation in storage.segments() {
         for byte in 0..SEGMENT {
             let mut zeroed = storage.clone();
-            zeroed.bytes_of(generation.get())[byte..].fill(0);
+            zeroed.synced_bytes_mut(generation.get())[byte..].fill(0);
             let changed =
                 zeroed.segments[&generation].durable != storage.segments[&generation].durable;
             match reopen(zeroed) {
@@ -212,14 +215,14 @@ fn a_batch_larger_than_a_read_is_recovered_and_cut_like_any_other() {
     assert_eq!(journal.read(positions[0]).unwrap().records, [vote(2, large)]);
     assert_eq!(reopen(journal.storage.crashed()).unwrap().1, [vote(1, large), vote(2, large)]);
 
-    let torn = before.torn(&journal.storage, |byte| byte != large / 2);
+    let torn = before.with_torn_write(&journal.storage, |byte| byte != large / 2);
     let (journal, found, recovery) = reopen(torn).unwrap();
     assert_eq!(
         (found, recovery.torn.map(|torn| torn.position)),
         (vec![vote(1, large)], Some(positions[0]))
     );
     let cleared = usize::try_from(positions[0].offset).unwrap();
-    assert!(journal.storage.crashed().bytes_of(1)[cleared..].iter().all(|byte| *byte == 0));
+    assert!(journal.storage.crashed().synced_bytes_mut(1)[cleared..].iter().all(|byte| *byte == 0));
 }
 
 #[test]
@@ -228,7 +231,7 @@ fn a_newer_format_is_refused_even_in_the_last_batch() {
         open_empty(MemoryStorage::new(SEGMENT)).append(&[vote(1, 9)], || summary(1)).unwrap();
     let (generation, length) = (positions[0].generation, journal.tail.unwrap().offset);
     let mut storage = journal.storage;
-    let frame = storage.bytes_of(generation.get());
+    let frame = storage.synced_bytes_mut(generation.get());
     frame[12] = 2;
     let payload = usize::try_from(u32::from_le_bytes(frame[8..12].try_into().unwrap())).unwrap();
     let crc = crc32c::crc32c(&frame[8..HEADER_BYTES + payload]);
@@ -242,14 +245,14 @@ fn a_newer_format_is_refused_even_in_the_last_batch() {
 fn damage_before_the_last_batch_is_refused_and_located() {
     let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let mut early = storage.clone();
-    early.bytes_of(2)[50] ^= 1;
+    early.synced_bytes_mut(2)[50] ^= 1;
     let error = reopen(early).unwrap_err();
     assert!(
         matches!(error, JournalError::Damaged { segment: Generation(2), offset: 0, .. }),
         "{error}"
     );
     let mut blank = storage;
-    blank.bytes_of(1).fill(0);
+    blank.synced_bytes_mut(1).fill(0);
     assert!(matches!(reopen(blank), Err(JournalError::Damaged { segment: Generation(1), .. })));
 }
 
@@ -263,13 +266,13 @@ fn the_header_of_a_torn_batch_proves_that_the_one_before_it_is_lost() {
         let positions;
         (journal, positions) = journal.append(&[vote(slot, 90)], || summary(slot)).unwrap();
         let Some(lost) = newest.replace(positions[0]) else { continue };
-        let torn = before.torn(&journal.storage, |byte| byte < HEADER_BYTES);
+        let torn = before.with_torn_write(&journal.storage, |byte| byte < HEADER_BYTES);
         assert!(reopen(torn.clone()).is_ok(), "slot {slot}: a torn batch alone is cut");
         let at = usize::try_from(lost.offset).unwrap();
         let mut zeroed = torn.clone();
-        zeroed.bytes_of(lost.generation.get())[at..][..HEADER_BYTES].fill(0);
+        zeroed.synced_bytes_mut(lost.generation.get())[at..][..HEADER_BYTES].fill(0);
         let mut rotten = torn;
-        rotten.bytes_of(lost.generation.get())[at + HEADER_BYTES] ^= 1;
+        rotten.synced_bytes_mut(lost.generation.get())[at + HEADER_BYTES] ^= 1;
         for harmed in [zeroed, rotten] {
             let error = reopen(harmed).unwrap_err();
             assert!(
@@ -342,7 +345,7 @@ fn released_segments_are_deleted_after_the_next_commit_and_reused() {
     for slot in 1_000..1_040 {
         (journal, _) = journal.append(&[vote(slot, 30)], || summary(slot)).unwrap();
     }
-    assert!(journal.storage.spares.is_empty());
+    assert!(journal.storage.retired_segments.is_empty());
     let (journal, found, recovery) = reopen(journal.storage.crashed()).unwrap();
     assert_eq!((found.last(), recovery.torn), (Some(&vote(1_039, 30)), None));
 
@@ -470,7 +473,7 @@ proptest! {
             (journal, _) = journal.append(&[vote(slot, size)], || summary(slot)).unwrap();
             batches.push(vote(slot, size));
         }
-        let torn = before.torn(&journal.storage, |byte| {
+        let torn = before.with_torn_write(&journal.storage, |byte| {
             if in_order { byte < prefix } else { sectors >> (byte / sector % 64) & 1 == 1 }
         });
         let (journal, found, _) = reopen(torn).unwrap();
@@ -552,7 +555,7 @@ fn damaged_copies(
     places.flat_map(move |(generation, byte)| {
         let harmed = |mask| {
             let mut disk = storage.clone();
-            let segment = disk.bytes_of(generation.get());
+            let segment = disk.synced_bytes_mut(generation.get());
             match mask {
                 Some(mask) => segment[byte] ^= mask,
                 None => segment.truncate(byte),
@@ -601,7 +604,7 @@ fn journal_in_reused_files() -> MemoryStorage {
         (journal, _) = journal.append(&[vote(slot, 35)], || summary(slot)).unwrap();
         let tail = journal.tail.unwrap();
         let mut storage = journal.storage.crashed();
-        let segment = storage.bytes_of(tail.generation.get());
+        let segment = storage.synced_bytes_mut(tail.generation.get());
         let behind = &segment[usize::try_from(tail.offset).unwrap()..];
         let is_used_again = behind.windows(4).any(|bytes| bytes == super::frame::MAGIC);
         let batches = batches_of(&storage).into_iter().rev();

@@ -18,7 +18,7 @@ const CONTROL_RECORD_SPACE_DIVISOR: u64 = 16;
 impl<S: Storage> Journal<S> {
     /// Informs the journal of the cluster's current format version. From version 8 on, the header
     /// of each further batch carries a random number, the salt.
-    pub(crate) fn use_format(&mut self, in_force: FormatVersion) {
+    pub(crate) fn set_format_version(&mut self, in_force: FormatVersion) {
         if self.salt.is_none() && in_force >= FormatVersion::REPAIRS {
             self.salt = self.storage.draw_salt().map(Salt::new);
         }
@@ -30,7 +30,7 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Sets the generation of the first segment of an empty journal.
-    pub(crate) fn begin_with(&mut self, first: Generation) {
+    pub(crate) fn set_first_generation(&mut self, first: Generation) {
         assert!(self.tail.is_none(), "the journal is empty");
         self.oldest_needed_segment = first;
         self.retention_floor = first;
@@ -76,7 +76,7 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Returns whether the disk has space for one more segment, and reserves that segment.
-    pub(crate) fn has_next_segment(&mut self) -> bool {
+    pub(crate) fn try_reserve_next_segment(&mut self) -> bool {
         self.storage.reserve(1)
             && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RECORD_SPACE_DIVISOR)
     }
@@ -84,7 +84,7 @@ impl<S: Storage> Journal<S> {
     /// Returns how severe a shortage of disk space is: `Short` as long as half a segment can still
     /// be written, and `Exhausted` after that. Call this when the disk is low on free space. The
     /// next segment's file is allocated in advance, so no other process can take that space.
-    pub(crate) fn space_in_reserve(&mut self) -> Space {
+    pub(crate) fn shortage_severity(&mut self) -> Space {
         if self.has_space(self.segment_bytes() / 2) { Space::Short } else { Space::Exhausted }
     }
 
@@ -96,7 +96,7 @@ impl<S: Storage> Journal<S> {
 
     /// Returns how far each needed segment is written now. The background check for damage later
     /// verifies that each file still reaches that point.
-    pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
+    pub(crate) fn segment_ends(&self) -> impl Iterator<Item = SegmentEnd> {
         self.first_sequence_by_segment.range(self.oldest_needed_segment..).map(
             |(&generation, _)| {
                 let next = self.first_sequence_by_segment.get(&generation.next());

@@ -95,7 +95,7 @@ impl StateAudit {
                     .hash_after(slot)
                     .map(|hash| Repair::Hash(slot, hash).into_send_effect(learner)),
             );
-            slot > replica.log().slot()
+            slot > replica.state_machine().slot()
         });
     }
 
@@ -111,7 +111,7 @@ impl StateAudit {
         now: Instant,
         context: &Context,
         epoch: &Epoch,
-        log: &StateMachine,
+        state_machine: &StateMachine,
         repair: &mut Repairs,
         out: &mut Vec<Effect>,
     ) {
@@ -120,11 +120,18 @@ impl StateAudit {
         }
         let me = context.me();
         let others = epoch.learners.iter().filter(|learner| **learner != me);
-        out.extend(others.map(|learner| Repair::AskHash(log.slot()).into_send_effect(*learner)));
-        let own_hash = audit_hash_of(log);
+        out.extend(
+            others.map(|learner| Repair::AskHash(state_machine.slot()).into_send_effect(*learner)),
+        );
+        let own_hash = audit_hash_of(state_machine);
         // This learner's own hash counts only if the epoch lists this learner.
         let hashes = epoch.learners.contains(&me).then_some((me, own_hash)).into_iter().collect();
-        self.round = Some(AuditRound { slot: log.slot(), index: log.index(), own_hash, hashes });
+        self.round = Some(AuditRound {
+            slot: state_machine.slot(),
+            index: state_machine.index(),
+            own_hash,
+            hashes,
+        });
         self.next_round_at = now + context.settings().report * REPORT_INTERVALS_PER_AUDIT_ROUND;
     }
 

@@ -20,7 +20,7 @@ impl Learner {
     /// not form a new, empty cluster with it.
     pub fn only_join(&mut self) {
         if let State::Joining(joining) = &mut self.state {
-            joining.only_join();
+            joining.forbid_forming_empty_cluster();
         }
     }
 

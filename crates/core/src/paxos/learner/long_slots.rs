@@ -11,11 +11,11 @@ use crate::paxos::message::{Accepted, ToLearner};
 use crate::paxos::state_machine::{Outcome, StateMachine};
 use crate::types::{Operation, Slot};
 
-/// Returns the highest slot in `message`, if the state machine `log` would take long to apply the
+/// Returns the highest slot in `message`, if `state_machine` would take long to apply the
 /// undelivered slots in that message.
 pub(super) fn highest_slot_if_slow_to_apply(
     message: &ToLearner,
-    log: &StateMachine,
+    state_machine: &StateMachine,
 ) -> Option<Slot> {
     let slots = if let ToLearner::Proposed(accepted) | ToLearner::Chosen(accepted) = message {
         slice::from_ref(accepted)
@@ -28,18 +28,19 @@ pub(super) fn highest_slot_if_slow_to_apply(
     };
     // The budget is the amount of work above which a slot counts as slow. A small store has none,
     // because no request on it takes long.
-    let mut work_budget = log.store().work_budget()?;
+    let mut work_budget = state_machine.store().work_budget()?;
     let is_short = |Accepted { batch, .. }: &Accepted| {
         batch.commands().map_while(Result::ok).all(|command| {
             let (_, Operation::Keys { request }) = command.operation.split() else {
                 return true;
             };
-            work_budget.is_repeat = matches!(log.look_up(command.id), Outcome::Keys { .. });
+            work_budget.is_repeat =
+                matches!(state_machine.look_up(command.id), Outcome::Keys { .. });
             Request::decode(request)
                 .ok()
                 .is_none_or(|request| work_budget.request(&request).is_some())
         })
     };
-    let is_long = !slots.iter().filter(|it| it.slot > log.slot()).all(is_short);
+    let is_long = !slots.iter().filter(|it| it.slot > state_machine.slot()).all(is_short);
     slots.iter().map(|it| it.slot).max().filter(|_| is_long)
 }

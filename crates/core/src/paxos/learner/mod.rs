@@ -154,8 +154,8 @@ impl Learner {
     #[must_use]
     pub fn new(config: LearnerConfig, now: Instant, kept: Option<(Epoch, StateMachine)>) -> Self {
         let mut common = CommonState::new(config, now);
-        if let Some((epoch, log)) = &kept {
-            common.context.disk.durable_slot = log.slot();
+        if let Some((epoch, state_machine)) = &kept {
+            common.context.disk.durable_slot = state_machine.slot();
             common.catch_up.on_epoch(epoch.seal());
         }
         Self { common, state: State::new(kept) }

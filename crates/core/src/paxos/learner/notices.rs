@@ -24,6 +24,7 @@ const RESULT_BYTES_PER_MESSAGE_MAX: usize = 1 << 20;
 pub(super) struct Notices(BTreeMap<NodeId, Vec<Notice>>);
 
 impl Notices {
+    /// Queues the outcome of a command for the `gateway` that submitted it.
     #[inline]
     pub(super) fn push(&mut self, gateway: NodeId, notice: Notice) {
         self.0.entry(gateway).or_default().push(notice);

@@ -34,14 +34,15 @@ impl Learner {
     /// learner that started with an empty directory returns `None` until the epoch is known.
     #[must_use]
     pub fn log(&self) -> Option<&StateMachine> {
-        self.state.log()
+        self.state.state_machine()
     }
 
     /// Returns a summary of the learner, for status pages and metrics.
     #[must_use]
     pub fn status(&self) -> LearnerStatus {
-        let log = self.log();
-        let log_with_keys = log.filter(|log| log.format() >= FormatVersion::KEYS);
+        let state_machine = self.log();
+        let state_with_keys =
+            state_machine.filter(|state_machine| state_machine.format() >= FormatVersion::KEYS);
         let disk = &self.common.context.disk;
         let delivered_slot = self.state.delivered_slot();
         LearnerStatus {
@@ -51,18 +52,19 @@ impl Learner {
             oldest_index: disk.deleted_index.next(),
             highest_seen: self.common.catch_up.highest_known_slot().max(delivered_slot),
             durable_slot: disk.durable_slot,
-            state_hash: log.map_or(0, StateMachine::list_hash),
-            keys_revision: log.map_or(Revision::FIRST, |log| log.store().revision()),
-            keys_hash: log.map_or(0, StateMachine::keys_hash),
-            keys_usage: log.map(|log| log.store().usage()),
+            state_hash: state_machine.map_or(0, StateMachine::list_hash),
+            keys_revision: state_machine
+                .map_or(Revision::FIRST, |state_machine| state_machine.store().revision()),
+            keys_hash: state_machine.map_or(0, StateMachine::keys_hash),
+            keys_usage: state_machine.map(|state_machine| state_machine.store().usage()),
             is_far_behind: self.is_far_behind(),
             diverged: self.state.is_faulty(),
-            leader: self.state.member().and_then(Member::leader),
+            leader: self.state.member().and_then(Member::leader_ballot),
             reads_waiting: self.common.reads.waiting_count(),
-            format: log.map_or(FormatVersion::FIRST, StateMachine::format),
-            cluster_id: log_with_keys
+            format: state_machine.map_or(FormatVersion::FIRST, StateMachine::format),
+            cluster_id: state_with_keys
                 .zip(self.formed())
-                .map(|(log, epoch)| log.store().cluster_id(epoch)),
+                .map(|(state_machine, epoch)| state_machine.store().cluster_id(epoch)),
         }
     }
 
@@ -127,9 +129,9 @@ impl Learner {
     /// [`Inquiry::of`](super::Inquiry::of).
     #[must_use]
     pub fn look_up(&self, request: CommandId) -> Known {
-        let Some(log) = self.log() else { return (Outcome::Unknown, None) };
-        let outcome = log.look_up(request);
-        let orphan = if outcome == Outcome::Pending { log.orphan(request) } else { None };
+        let Some(state_machine) = self.log() else { return (Outcome::Unknown, None) };
+        let outcome = state_machine.look_up(request);
+        let orphan = if outcome == Outcome::Pending { state_machine.orphan(request) } else { None };
         (outcome, orphan)
     }
 

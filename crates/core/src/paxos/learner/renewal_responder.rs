@@ -34,23 +34,23 @@ pub struct RenewalResponder {
     votes: Votes,
     /// The copy of the state. `None` once the responder has reached a slot that it cannot follow,
     /// because the slot ends the epoch or needs a newer binary.
-    log: Option<StateMachine>,
+    state_machine: Option<StateMachine>,
 }
 
 impl RenewalResponder {
-    /// Creates a responder that starts with copies of the learner's `votes` and `log`.
+    /// Creates a responder that starts with copies of the learner's `votes` and `state_machine`.
     pub(super) fn new(
         context: &Context,
         membership: &Membership,
         votes: &Votes,
-        log: &StateMachine,
+        state_machine: &StateMachine,
     ) -> Self {
         Self {
             me: context.me(),
             membership: membership.clone(),
             window_slots: context.window_slots(),
             votes: votes.clone(),
-            log: Some(log.for_renewals()),
+            state_machine: Some(state_machine.for_renewals()),
         }
     }
 
@@ -64,8 +64,10 @@ impl RenewalResponder {
     /// other messages, and those from other epochs.
     pub fn step(&mut self, epoch: Option<EpochId>, message: &ToLearner) {
         let is_same_epoch = self.membership.relation(epoch) == Relation::Same;
-        let Some(log) = self.log.as_ref().filter(|_| is_same_epoch) else { return };
-        let window = log.slot().next()..=log.slot().plus(self.window_slots);
+        let Some(state_machine) = self.state_machine.as_ref().filter(|_| is_same_epoch) else {
+            return;
+        };
+        let window = state_machine.slot().next()..=state_machine.slot().plus(self.window_slots);
         if let ToLearner::Vote(vote) = message
             && window.contains(&vote.slot)
         {
@@ -85,19 +87,19 @@ impl RenewalResponder {
     /// among them.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
         let mut notices = Notices::default();
-        while let Some(log) = &mut self.log
-            && let slot = log.slot().next()
+        while let Some(state_machine) = &mut self.state_machine
+            && let slot = state_machine.slot().next()
             && let Some(Chosen { ballot, batch }) =
                 self.votes.take_chosen(slot, self.membership.quorum())
         {
             // Stop at a slot that ends the epoch, because this epoch's votes in later slots are
             // void.
-            let delivered = log
+            let delivered = state_machine
                 .deliver(slot, ballot, batch)
                 .ok()
                 .filter(|delivered| delivered.begins.is_none());
             let Some(delivered) = delivered else {
-                self.log = None;
+                self.state_machine = None;
                 break;
             };
             for delivery in delivered.deliveries {

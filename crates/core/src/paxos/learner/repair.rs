@@ -81,7 +81,9 @@ pub(super) struct Repairs {
 #[derive(Debug, Clone, Copy)]
 struct ValuesRequest {
     learner: LearnerId,
+    /// The list index of the first requested value.
     first: Index,
+    /// The list index of the last requested value.
     last: Index,
 }
 

@@ -33,6 +33,7 @@ impl ReportTimer {
         Self { due_at: now }
     }
 
+    /// Returns when the next periodic report is due.
     #[inline]
     pub(super) const fn deadline(&self) -> Instant {
         self.due_at
@@ -116,7 +117,7 @@ impl Reports {
         &mut self,
         context: &Context,
         epoch: &Epoch,
-        log: &StateMachine,
+        state_machine: &StateMachine,
         safe_slot: Slot,
         leader: Option<Ballot>,
         out: &mut Vec<Effect>,
@@ -129,17 +130,17 @@ impl Reports {
             self.last_reported_durable = safe_slot;
             self.intervals_until_repeat = REPORT_INTERVALS_PER_REPEAT;
             for &acceptor in epoch.acceptors.keys() {
-                let report = durable_report(context, log, safe_slot);
+                let report = durable_report(context, state_machine, safe_slot);
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
             }
         }
-        let delivered = (log.slot(), leader);
+        let delivered = (state_machine.slot(), leader);
         let has_news = self.last_reported_delivered.replace(delivered) != Some(delivered);
         if has_news || is_due {
             for &proposer in &context.peers.proposers {
                 out.push(Effect::Send(Outbound::Proposer(
                     proposer,
-                    delivered_report(context, log),
+                    delivered_report(context, state_machine),
                 )));
             }
         }
@@ -182,22 +183,26 @@ impl Reports {
 }
 
 /// Returns the report that tells an acceptor that the slots through `safe_slot` are durable.
-pub(super) fn durable_report(context: &Context, log: &StateMachine, safe_slot: Slot) -> ToAcceptor {
+pub(super) fn durable_report(
+    context: &Context,
+    state_machine: &StateMachine,
+    safe_slot: Slot,
+) -> ToAcceptor {
     ToAcceptor::Durable {
         learner: context.me(),
         storage: context.config.storage,
-        slot: if planted(Bug::ReportUndurable) { log.slot() } else { safe_slot },
-        format: log.format(),
+        slot: if planted(Bug::ReportUndurable) { state_machine.slot() } else { safe_slot },
+        format: state_machine.format(),
     }
 }
 
-/// Returns the report that tells a proposer how far the state machine `log` has advanced.
-pub(super) fn delivered_report(context: &Context, log: &StateMachine) -> ToProposer {
+/// Returns the report that tells a proposer how far `state_machine` has advanced.
+pub(super) fn delivered_report(context: &Context, state_machine: &StateMachine) -> ToProposer {
     ToProposer::Delivered {
         learner: context.me(),
-        slot: log.slot(),
-        format: Some(log.format()),
-        quota: log.store().quota(),
-        file: log.file(),
+        slot: state_machine.slot(),
+        format: Some(state_machine.format()),
+        quota: state_machine.store().quota(),
+        file: state_machine.file(),
     }
 }

@@ -64,7 +64,7 @@ impl<S: Storage> LogFile<S> {
     ) -> Option<StartMove> {
         let old_start = self.cuts.deleted();
         if !self.can_use_value_files()
-            || self.protected_after_slot.is_some_and(|slot| slot <= old_start.slot)
+            || self.keep_slots_after.is_some_and(|slot| slot <= old_start.slot)
         {
             return None;
         }
@@ -74,7 +74,7 @@ impl<S: Storage> LogFile<S> {
         // The log must never begin after the checkpoint. A crash can leave a snapshot whose
         // checkpoint was not written, and a restart then replays from the older checkpoint.
         let last_allowed = self
-            .protected_after_slot
+            .keep_slots_after
             .map_or(self.checkpoint_slot, |slot| slot.min(self.checkpoint_slot));
         // Usually a checkpoint applies the retention limits. A nearly full disk may have no space
         // for a checkpoint, so apply them here.

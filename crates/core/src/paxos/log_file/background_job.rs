@@ -19,11 +19,11 @@ use crate::paxos::journal::{Generation, Storage, StorageError};
 /// A job can be dropped after any step, which leaves the files as a crash would. Only
 /// [`LogFile::restore`] may follow then.
 #[derive(Debug)]
-pub struct BackgroundJob(pub(super) Work);
+pub struct BackgroundJob(pub(super) JobKind);
 
 /// The kinds of background job, each with its state.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum JobKind {
     /// Writes a checkpoint.
     Save(Box<Saving>),
     /// Deletes old slots, by moving the start of the log to a later snapshot. The values that those
@@ -45,7 +45,7 @@ pub(super) enum Work {
 /// fails, the next one must not. Otherwise a copy that does not fit on the disk would be retried
 /// forever, and would block the deletions that make space for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CopyState {
+pub(super) enum CopyPermission {
     /// Jobs may copy values.
     Allowed,
     /// The last job has failed, so the next job must not copy values.
@@ -64,22 +64,23 @@ pub(super) struct NeededFiles {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Returns a job that writes a checkpoint of `log`, as [`LogFile::save`] does. If a segment or
-    /// the first snapshot is damaged, the job also makes the log begin at this checkpoint. `None`
-    /// if some slots of `log` are not durable yet.
+    /// Returns a job that writes a checkpoint of `snapshot`, as [`LogFile::save`] does. If a
+    /// segment or the first snapshot is damaged, the job also makes the log begin at this
+    /// checkpoint. `None` if some slots of `snapshot` are not durable yet.
     #[must_use]
     pub fn checkpoint_chore(
         &self,
-        log: &Snapshot,
+        snapshot: &Snapshot,
         keep: Retention,
         now_ms: u64,
     ) -> Option<BackgroundJob> {
-        if let Some(repair) =
-            self.plan_new_start(log, now_ms).filter(|_| self.copy_state == CopyState::Allowed)
+        if let Some(repair) = self
+            .plan_new_start(snapshot, now_ms)
+            .filter(|_| self.copy_permission == CopyPermission::Allowed)
         {
-            return Some(BackgroundJob(Work::ValueRepair(Box::new(repair))));
+            return Some(BackgroundJob(JobKind::ValueRepair(Box::new(repair))));
         }
-        Some(BackgroundJob(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
+        Some(BackgroundJob(JobKind::Save(Box::new(self.plan_save(snapshot, keep, now_ms)?))))
     }
 
     /// Returns the next due job that needs no checkpoint: deleting files, repairing damage, or
@@ -97,11 +98,12 @@ impl<S: Storage> LogFile<S> {
         if let Some(tidy) = self.tidy_chore() {
             return Some(tidy);
         }
-        let may_copy = self.copy_state != CopyState::SuspendNext;
-        self.copy_state = if may_copy { CopyState::Allowed } else { CopyState::Suspended };
+        let may_copy = self.copy_permission != CopyPermission::SuspendNext;
+        self.copy_permission =
+            if may_copy { CopyPermission::Allowed } else { CopyPermission::Suspended };
         let work = match may_copy.then(|| self.plan_repair()).flatten() {
             Some(work) => work,
-            None => Work::StartMove(Box::new(self.plan_start_move(
+            None => JobKind::StartMove(Box::new(self.plan_start_move(
                 self.end_as_cut(now_ms)?,
                 retention,
                 may_copy,
@@ -117,20 +119,20 @@ impl<S: Storage> LogFile<S> {
             .value_files_for_restore
             .is_none()
             .then(|| self.take_due_cleanup())?
-            .map(Work::DeleteUnneeded);
+            .map(JobKind::DeleteUnneeded);
         tidy.or_else(|| self.plan_quarantine_cleanup()).map(BackgroundJob)
     }
 
     /// Applies the result of a job whose last step has succeeded.
     pub fn finish_chore(&mut self, BackgroundJob(work): BackgroundJob) {
         match work {
-            Work::Save(saving) => self.finish_save(*saving),
-            Work::StartMove(advance) => self.begin_at(advance.start()),
-            Work::DeleteUnneeded(_) => {}
-            Work::ValueRepair(repair) => self.finish_value_repair(*repair),
-            Work::RewriteStart(_) => self.repairs.on_start_file_written(),
-            Work::DeleteQuarantined(files) => self.repairs.on_quarantined_deleted(&files),
-            Work::DeleteAllQuarantined => self.repairs.on_quarantine_emptied(),
+            JobKind::Save(saving) => self.finish_save(*saving),
+            JobKind::StartMove(advance) => self.begin_at(advance.start()),
+            JobKind::DeleteUnneeded(_) => {}
+            JobKind::ValueRepair(repair) => self.finish_value_repair(*repair),
+            JobKind::RewriteStart(_) => self.repairs.on_start_file_written(),
+            JobKind::DeleteQuarantined(files) => self.repairs.on_quarantined_deleted(&files),
+            JobKind::DeleteAllQuarantined => self.repairs.on_quarantine_emptied(),
         }
         self.forget_damage_in_unneeded_files();
     }
@@ -139,10 +141,10 @@ impl<S: Storage> LogFile<S> {
     /// effect. A later job deletes the files that it has left behind.
     pub const fn abandon_chore(&mut self) {
         self.needs_cleanup = true;
-        self.copy_state = if matches!(self.copy_state, CopyState::Allowed) {
-            CopyState::SuspendNext
+        self.copy_permission = if matches!(self.copy_permission, CopyPermission::Allowed) {
+            CopyPermission::SuspendNext
         } else {
-            CopyState::Allowed
+            CopyPermission::Allowed
         };
     }
 
@@ -170,13 +172,13 @@ impl BackgroundJob {
     #[must_use]
     pub const fn is_checkpoint(&self) -> bool {
         match &self.0 {
-            Work::Save(_) => true,
-            Work::ValueRepair(repair) => repair.is_checkpoint(),
-            Work::StartMove(_)
-            | Work::DeleteUnneeded(_)
-            | Work::RewriteStart(_)
-            | Work::DeleteAllQuarantined
-            | Work::DeleteQuarantined(_) => false,
+            JobKind::Save(_) => true,
+            JobKind::ValueRepair(repair) => repair.is_checkpoint(),
+            JobKind::StartMove(_)
+            | JobKind::DeleteUnneeded(_)
+            | JobKind::RewriteStart(_)
+            | JobKind::DeleteAllQuarantined
+            | JobKind::DeleteQuarantined(_) => false,
         }
     }
 
@@ -191,16 +193,16 @@ impl BackgroundJob {
         reader: &impl LogReader,
     ) -> Result<bool, StorageError> {
         match &mut self.0 {
-            Work::Save(saving) => saving.step(files),
-            Work::StartMove(advance) => advance.step(files, reader),
-            Work::DeleteUnneeded(needed) => needed.delete_unneeded_files(files).map(|()| false),
-            Work::ValueRepair(repair) => repair.step(files, reader),
-            Work::RewriteStart(start) => files.write_start(&start.to_bytes()).map(|()| false),
-            Work::DeleteQuarantined(redundant) => redundant
+            JobKind::Save(saving) => saving.step(files),
+            JobKind::StartMove(advance) => advance.step(files, reader),
+            JobKind::DeleteUnneeded(needed) => needed.delete_unneeded_files(files).map(|()| false),
+            JobKind::ValueRepair(repair) => repair.step(files, reader),
+            JobKind::RewriteStart(start) => files.write_start(&start.to_bytes()).map(|()| false),
+            JobKind::DeleteQuarantined(redundant) => redundant
                 .iter()
                 .try_for_each(|file| files.delete_quarantined(*file))
                 .map(|()| false),
-            Work::DeleteAllQuarantined => files.release_aside().map(|()| false),
+            JobKind::DeleteAllQuarantined => files.release_aside().map(|()| false),
         }
     }
 }

@@ -51,29 +51,29 @@ pub(super) struct Encoder {
 impl Encoder {
     /// Creates an encoder for a snapshot that is not tied to a data directory. Its storage identity
     /// is nil, and it names no deleted slots or value files.
-    pub(super) fn without_directory(epoch: &Epoch, log: &Snapshot) -> Self {
+    pub(super) fn for_portable_snapshot(epoch: &Epoch, snapshot: &Snapshot) -> Self {
         let mut summary = BytesMut::new();
         Record::Summary(Summary::Learner {
             storage: StorageId(uuid::Uuid::nil()),
             epoch: Some(epoch.clone()),
-            slot: log.slot(),
-            index: log.index(),
-            format: log.format(),
+            slot: snapshot.slot(),
+            index: snapshot.index(),
+            format: snapshot.format(),
         })
         .encode(&mut summary);
         let summary = summary.freeze();
-        let state = Some(log.log.clone());
+        let state = Some(snapshot.log.clone());
         let head =
             CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
-        Self::new(head, log)
+        Self::new(head, snapshot)
     }
 
-    pub(super) fn new(mut head: CheckpointBytes, log: &Snapshot) -> Self {
-        let has_keys = log.store != kv::Store::default();
-        head.keys_sum = has_keys.then(|| log.store.sum());
+    pub(super) fn new(mut head: CheckpointBytes, snapshot: &Snapshot) -> Self {
+        let has_keys = snapshot.store != kv::Store::default();
+        head.keys_sum = has_keys.then(|| snapshot.store.sum());
         Self {
             head: Some(head.encode_to_vec()),
-            keys: has_keys.then(|| log.store.pieces()),
+            keys: has_keys.then(|| snapshot.store.pieces()),
             digest: Some(Digest::default()),
         }
     }
@@ -98,10 +98,10 @@ impl Iterator for Encoder {
     }
 }
 
-/// Encodes a snapshot of the state machine `log`, and returns its bytes in chunks. The snapshot is
+/// Encodes `snapshot`, and returns its bytes in chunks. The snapshot is
 /// not tied to any data directory.
-pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
-    Encoder::without_directory(epoch, log)
+pub fn snapshot_parts(epoch: &Epoch, snapshot: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
+    Encoder::for_portable_snapshot(epoch, snapshot)
 }
 
 /// The running digest of the bytes that were written or read so far.
@@ -109,6 +109,7 @@ pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec
 struct Digest(Box<Hash128>);
 
 impl Digest {
+    /// Returns the digest in its stored form, little-endian.
     fn bytes(&self) -> [u8; DIGEST_BYTES] {
         self.0.digest().to_le_bytes()
     }
@@ -294,13 +295,14 @@ impl Decoder {
         else {
             return None;
         };
-        let log = StateMachine::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
+        let state_machine =
+            StateMachine::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
         let generation = Generation::new(head.generation);
         let slot = Slot::new(head.deleted_slot);
         let index = Index::new(head.deleted_index);
         let volumes = head.volumes.iter().map(ValueFile::from_protobuf).collect();
         let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
-        Some(Checkpoint { generation, storage, epoch, log, start })
+        Some(Checkpoint { generation, storage, epoch, state_machine, start })
     }
 
     /// Decodes all complete fields in the buffer that end before its last `held_back` bytes.
@@ -332,7 +334,7 @@ pub struct Checkpoint {
     /// The identity of the directory that wrote the checkpoint.
     pub(super) storage: StorageId,
     pub(in crate::paxos) epoch: Epoch,
-    pub(in crate::paxos) log: StateMachine,
+    pub(in crate::paxos) state_machine: StateMachine,
     /// Where the log began when the checkpoint was written. Of `start.cut`, only the slot and the
     /// index are stored.
     pub(super) start: LogStart,
@@ -342,6 +344,6 @@ impl Checkpoint {
     /// Returns the state machine as it was when the checkpoint was written.
     #[must_use]
     pub fn into_log(self) -> StateMachine {
-        self.log
+        self.state_machine
     }
 }

@@ -49,7 +49,7 @@ use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Sto
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
 pub use self::background_job::BackgroundJob;
-use self::background_job::CopyState;
+use self::background_job::CopyPermission;
 #[doc(hidden)]
 pub use self::checkpoint::Field;
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
@@ -160,7 +160,7 @@ pub struct LogFile<S> {
     kv_write_age_segments_max: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
-    protected_after_slot: Option<Slot>,
+    keep_slots_after: Option<Slot>,
     /// The number of the next value file. A number is never reused while a reader may still refer
     /// to it.
     next_value_file_number: u64,
@@ -175,7 +175,7 @@ pub struct LogFile<S> {
     repairs: Repairs,
     /// Whether the next background job may copy old values out of the segments. After a failed job
     /// it must not, because the copy may not fit on the disk.
-    copy_state: CopyState,
+    copy_permission: CopyPermission,
     /// Whether the last [`Retention`] passed to `next_chore` had no limit, so that no value is
     /// deleted.
     keeps_all_values: bool,
@@ -197,8 +197,9 @@ impl<S: Storage> LogFile<S> {
     ) -> Result<(Self, Kept), JournalError> {
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         let start = checkpoint.as_ref().map(|saved| saved.start.clone()).unwrap_or_default();
-        let checkpoint_slot = checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.log.slot());
-        let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
+        let checkpoint_slot =
+            checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.state_machine.slot());
+        let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.state_machine));
         let mut marks: Vec<Mark> = Vec::new();
         let mut replayed_schedule = CheckpointSchedule::after(checkpoint_slot);
         let mut last_entry = None;
@@ -215,7 +216,7 @@ impl<S: Storage> LogFile<S> {
                 record,
             )
         })?;
-        let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
+        let slot = state.as_ref().map_or(Slot::ZERO, |(_, state_machine)| state_machine.slot());
         // Add an index entry (a mark) for the start of each segment. The segments before the
         // checkpoint were not replayed, so they have none yet.
         for (generation, info) in journal.segments() {
@@ -230,29 +231,34 @@ impl<S: Storage> LogFile<S> {
         // the entry.
         marks.sort_by_key(|mark| (mark.slot, Reverse(mark.position)));
         marks.dedup_by_key(|mark| mark.slot);
-        let has_requests = state.as_ref().is_some_and(|(_, log)| log.has_requests());
+        let has_requests =
+            state.as_ref().is_some_and(|(_, state_machine)| state_machine.has_requests());
         let newest = journal.segments().last().and_then(|(_, info)| first_entry(info));
         let store = Self {
             last_slot_in_segments: last_entry
                 .or(newest.map(|(first, _)| first.previous()))
                 .unwrap_or_default(),
             repairs: Repairs::default(),
-            copy_state: CopyState::Allowed,
+            copy_permission: CopyPermission::Allowed,
             keeps_all_values: false,
             usage: DiskUsage::default(),
             journal,
             storage: storage_id,
             epoch: state.as_ref().map(|(epoch, _)| epoch.clone()),
             slot,
-            index: state.as_ref().map_or(Index::ZERO, |(_, log)| log.index()),
-            format: state.as_ref().map_or(FormatVersion::FIRST, |(_, log)| log.format()),
-            gaps: state.as_ref().map_or_else(Gaps::default, |(_, log)| log.gaps().clone()),
+            index: state.as_ref().map_or(Index::ZERO, |(_, state_machine)| state_machine.index()),
+            format: state
+                .as_ref()
+                .map_or(FormatVersion::FIRST, |(_, state_machine)| state_machine.format()),
+            gaps: state
+                .as_ref()
+                .map_or_else(Gaps::default, |(_, state_machine)| state_machine.gaps().clone()),
             cuts: Cuts::default(),
             checkpoint_slot,
             replayed_schedule,
             last_kv_request_slot: if has_requests { slot } else { Slot::ZERO },
             kv_write_age_segments_max: KV_WRITE_AGE_SEGMENTS_MAX,
-            protected_after_slot: None,
+            keep_slots_after: None,
             next_value_file_number: 1,
             value_files_for_restore: None,
             needs_cleanup: true,
@@ -300,7 +306,7 @@ impl<S: Storage> LogFile<S> {
     /// log begins at that slot, the snapshot and the value files are kept too. `None` allows
     /// deletion again.
     pub const fn hold(&mut self, slot: Option<Slot>) {
-        self.protected_after_slot = slot;
+        self.keep_slots_after = slot;
     }
 
     /// Makes the epoch durable. Call this before the first delivery, and before appending a seal
@@ -399,15 +405,17 @@ impl<S: Storage> LogFile<S> {
     /// Prepares for a call of [`LogFile::restore`], which will keep these received value files. The
     /// log does not list them yet, so a cleanup would delete them. No background job is therefore
     /// planned until that call.
-    pub fn expect_restore(&mut self, volumes: Vec<ValueFile>) {
-        self.skip_used_file_numbers(&volumes);
-        self.value_files_for_restore = Some(volumes);
+    pub fn expect_restore(&mut self, value_files: Vec<ValueFile>) {
+        self.skip_used_file_numbers(&value_files);
+        self.value_files_for_restore = Some(value_files);
     }
 
-    /// Raises the number for the next value file above the numbers of `volumes`.
-    fn skip_used_file_numbers(&mut self, volumes: &[ValueFile]) {
-        self.next_value_file_number =
-            volumes.iter().map(|file| file.number + 1).fold(self.next_value_file_number, u64::max);
+    /// Raises the number for the next value file above the numbers of `value_files`.
+    fn skip_used_file_numbers(&mut self, value_files: &[ValueFile]) {
+        self.next_value_file_number = value_files
+            .iter()
+            .map(|file| file.number + 1)
+            .fold(self.next_value_file_number, u64::max);
     }
 
     /// Returns the current end of the log as a `Cut`, that is, as a point at which a snapshot could
@@ -445,7 +453,7 @@ impl<S: Storage> LogFile<S> {
         // a random marker (the salt) to batch headers, which an older binary cannot read. But that
         // binary must be able to read the `Format` record, which tells it to stop.
         if !matches!(records, [Record::Format { .. }]) {
-            self.journal.use_format(self.format);
+            self.journal.set_format_version(self.format);
         }
         // Build the summary lazily: it clones the epoch, and only a new segment needs it.
         let Self { storage, ref epoch, slot, index, format, .. } = self;
@@ -480,20 +488,21 @@ fn replay_record(
             Ok(())
         }
         Record::Entry { slot, ballot, first_index, batch, .. } => {
-            let Some((_, log)) = state else {
+            let Some((_, state_machine)) = state else {
                 return Err("there is an entry before the epoch".to_owned());
             };
             if marks.last().is_none_or(|last| last.position != position) {
                 marks.push(Mark { slot, index: first_index, position });
             }
             // The replay begins at the start of a segment, so the checkpoint may include this slot.
-            if slot <= log.slot() {
+            if slot <= state_machine.slot() {
                 return Ok(());
             }
-            if slot != log.slot().next() || first_index != log.index().next() {
-                return Err(format!("slot {slot} does not follow slot {}", log.slot()));
+            if slot != state_machine.slot().next() || first_index != state_machine.index().next() {
+                return Err(format!("slot {slot} does not follow slot {}", state_machine.slot()));
             }
-            let delivered = log.deliver(slot, ballot, batch).map_err(|error| error.to_string())?;
+            let delivered =
+                state_machine.deliver(slot, ballot, batch).map_err(|error| error.to_string())?;
             replayed_schedule.on_delivered(&delivered);
             Ok(())
         }
@@ -519,8 +528,8 @@ fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
 fn enter_epoch(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
     match state {
         None => {
-            let log = StateMachine::new(epoch.limits);
-            *state = Some((epoch, log));
+            let state_machine = StateMachine::new(epoch.limits);
+            *state = Some((epoch, state_machine));
         }
         Some((current, _)) if current.number() < epoch.number() || !current.has_members() => {
             *current = epoch;

@@ -149,7 +149,7 @@ impl<S: Storage> LogFile<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
-        let is_newer = aside.log.slot() > self.slot;
+        let is_newer = aside.state_machine.slot() > self.slot;
         is_newer && aside.storage == self.storage && !planted(Bug::KeepOlderState)
     }
 
@@ -216,8 +216,9 @@ impl<S: Storage> LogFile<S> {
         // the learner begins empty.
         let files = directory.inventory()?;
         let state = checkpoint.filter(|saved| {
-            (saved.log.format() >= FormatVersion::REPAIRS || files.has_salted_segment(reader))
-                && start.as_ref().is_none_or(|start| start.cut.slot <= saved.log.slot())
+            (saved.state_machine.format() >= FormatVersion::REPAIRS
+                || files.has_salted_segment(reader))
+                && start.as_ref().is_none_or(|start| start.cut.slot <= saved.state_machine.slot())
         });
         directory.set_aside(if state.is_some() {
             QuarantineScope::Segments
@@ -231,9 +232,10 @@ impl<S: Storage> LogFile<S> {
             files.aside.iter().copied().filter(|file| ValueFile::number_of(*file).is_none());
         // Number the new segments after all old ones, because a segment number (generation) is
         // never used twice.
-        log.journal
-            .begin_with(segments.chain(newest).max().map_or(Generation::FIRST, Generation::next));
-        let Some(Checkpoint { epoch, log: state, start: saved_start, .. }) = state else {
+        log.journal.set_first_generation(
+            segments.chain(newest).max().map_or(Generation::FIRST, Generation::next),
+        );
+        let Some(Checkpoint { epoch, state_machine: state, start: saved_start, .. }) = state else {
             log.register_quarantined(files.aside);
             return Ok(Opened { log, kept, damage: Some(damage) });
         };
@@ -329,7 +331,7 @@ impl SavedState {
             let is_own = |saved: &Checkpoint| {
                 saved.storage == storage
                     || files.segments.is_empty()
-                    || saved.log.format() < FormatVersion::VOLUMES
+                    || saved.state_machine.format() < FormatVersion::VOLUMES
             };
             checkpoint = directory.load(file)?.filter(is_own);
             if checkpoint.is_some() {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::start::HEADER_BYTES;
-use super::stream::length_of;
+use super::stream::len_as_u64;
 use super::transfer::reader_of;
 use super::{Decoder, LogStart, ReadAt, Transfer};
 use crate::types::Slot;
@@ -55,7 +55,7 @@ impl Reception {
     /// disk.
     pub fn add(&mut self, part: &[u8]) -> bool {
         let offset = self.received_bytes;
-        self.received_bytes += length_of(part);
+        self.received_bytes += len_as_u64(part);
         if let Some(layout) = &self.layout {
             let is_loaded = self.loads_keys_on_arrival && offset >= layout.snapshot_offset;
             self.decode_snapshot_bytes(offset, part);
@@ -86,7 +86,8 @@ impl Reception {
     #[must_use]
     pub fn check(self, slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Transfer> {
         let state = self.snapshot_decoder?.finish()?;
-        let mut transfer = self.layout?.with_holes_in(dropped).verify(slot, &state.log, read)?;
+        let mut transfer =
+            self.layout?.with_holes_in(dropped).verify(slot, &state.state_machine, read)?;
         transfer.loaded_state = self.loads_keys_on_arrival.then(|| Box::new(state));
         Some(transfer)
     }

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
-use super::background_job::Work;
+use super::background_job::JobKind;
 use super::value_repair::{
     FinalWrite, QuarantinedRange, RepairFindings, RepairSource, ValueRepair, overlaps,
 };
@@ -25,7 +25,7 @@ use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, ValueFile};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, JournalError, Salt, Storage, StorageError};
-use crate::paxos::scrub::{Check, Expected, FileId};
+use crate::paxos::scrub::{Check, ExpectedContents, FileId};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, FormatVersion, Index, Slot};
 
@@ -61,7 +61,7 @@ pub(super) struct Repairs {
     /// have the only copy of a slot.
     has_caught_up: bool,
     /// How many files were found damaged since the log was opened.
-    damage_count: u64,
+    damaged_file_count: u64,
 }
 
 /// The health of a learner's files.
@@ -168,11 +168,11 @@ impl<S: Storage> LogFile<S> {
         let snapshots =
             first.into_iter().chain(self.cuts.all().iter().copied()).map(FileId::Snapshot);
         let checkpoint = (self.checkpoint_slot > Slot::ZERO).then_some(FileId::Checkpoint);
-        let volumes = start.volumes.iter().filter(|value_file| !value_file.is_hole());
-        (snapshots.chain(checkpoint).map(Expected::State))
-            .chain([Expected::Start(self.repairs.needs_start_file.then(|| start.clone()))])
-            .chain(volumes.copied().map(Expected::Volume))
-            .chain(self.journal.ends().map(Expected::Segment))
+        let value_files = start.volumes.iter().filter(|value_file| !value_file.is_hole());
+        (snapshots.chain(checkpoint).map(ExpectedContents::State))
+            .chain([ExpectedContents::Start(self.repairs.needs_start_file.then(|| start.clone()))])
+            .chain(value_files.copied().map(ExpectedContents::ValueFile))
+            .chain(self.journal.segment_ends().map(ExpectedContents::Segment))
             .map(Check)
             .collect()
     }
@@ -185,7 +185,7 @@ impl<S: Storage> LogFile<S> {
         if !is_needed || !self.repairs.damaged.insert(file) {
             return false;
         }
-        self.repairs.damage_count += 1;
+        self.repairs.damaged_file_count += 1;
         self.repairs.is_restart_at_risk |= match file {
             FileId::Log(file) => {
                 ValueFile::number_of(file).is_none() && self.journal.on_damage(file)
@@ -219,16 +219,22 @@ impl<S: Storage> LogFile<S> {
     /// Returns the health of the files. The caller passes it on to `Learner::on_condition`.
     #[must_use]
     pub fn condition(&self) -> Condition {
-        let Repairs { damaged, is_restart_at_risk: is_at_risk, quarantined, damage_count, .. } =
-            &self.repairs;
+        let Repairs {
+            damaged,
+            is_restart_at_risk: is_at_risk,
+            quarantined,
+            damaged_file_count,
+            ..
+        } = &self.repairs;
         // While another learner's snapshot is installed, readers switch to the received value files
         // before the snapshot is written. So report the values that are missing from the received
         // files.
-        let volumes = self.value_files_for_restore.as_deref().unwrap_or(&self.start().volumes);
+        let value_files = self.value_files_for_restore.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
-            repaired: damage_count.saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
-            holes: volumes
+            repaired: damaged_file_count
+                .saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
+            holes: value_files
                 .iter()
                 .filter(|it| it.is_hole())
                 .map(|hole| hole.first..=hole.last)
@@ -276,7 +282,7 @@ impl<S: Storage> LogFile<S> {
         // The journal deletes old segments, or starts writing a new one, only when it commits a
         // record. So write the current epoch again, which changes nothing else.
         let record = Record::Epoch { epoch, active: true };
-        if self.is_last_segment_damaged() && self.journal.has_next_segment() {
+        if self.is_last_segment_damaged() && self.journal.try_reserve_next_segment() {
             self.journal.begin_segment()?;
         } else if !self.journal.has_pending_release() || !self.journal.has_space_for(&record) {
             return Ok(self);
@@ -291,19 +297,19 @@ impl<S: Storage> LogFile<S> {
         self.repairs.is_restart_at_risk || self.needs_new_start() && !self.is_last_segment_damaged()
     }
 
-    /// Plans a repair that makes the log on disk begin at a new snapshot of the state `log`. `None`
+    /// Plans a repair that makes the log on disk begin at `snapshot`. `None`
     /// if no new start is needed, or if the slots after that state would begin in or before a
     /// damaged segment.
-    pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
+    pub(super) fn plan_new_start(&self, snapshot: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
         let is_undamaged =
             |segment: &Generation| Some(*segment) > self.repairs.newest_damaged_segment();
         let segment = self
-            .first_segment_to_replay(log)
+            .first_segment_to_replay(snapshot)
             .filter(|first| self.needs_new_start() && is_undamaged(first))?;
         let old = self.deleted();
         // Give the new snapshot a later time than the old one. The time is part of the file name,
         // which must differ from that of the damaged snapshot.
-        let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
+        let cut = Cut::of(snapshot, segment, now_ms.max(old.at_ms + 1));
         let fits = self.has_space_to_copy_segments(self.segments_with_index_ranges(cut).count());
         // If the disk has no space to copy all segments, only quarantine them; later jobs copy them
         // one by one. The segment in which the log will begin stays in use, so its values are
@@ -318,9 +324,9 @@ impl<S: Storage> LogFile<S> {
         let mut repair =
             self.new_repair(self.segments_with_index_ranges(cut).map(source).collect());
         let hole = ValueFile::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
-        repair.volumes.extend(hole.map(|hole| repair.packer.numbered_hole(hole)));
-        let final_write = FinalWrite::Snapshot(Box::new((log.clone(), self.summary())));
-        (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair {
+        repair.value_files.extend(hole.map(|hole| repair.packer.numbered_hole(hole)));
+        let final_write = FinalWrite::Snapshot(Box::new((snapshot.clone(), self.summary())));
+        (snapshot.format() >= FormatVersion::REPAIRS).then_some(ValueRepair {
             cut,
             final_write,
             ..repair
@@ -329,38 +335,40 @@ impl<S: Storage> LogFile<S> {
 
     /// Plans the next repair that needs no checkpoint. Damaged files are replaced first, then lost
     /// values are restored, and last the quarantined files are deleted.
-    pub(super) fn plan_repair(&mut self) -> Option<Work> {
+    pub(super) fn plan_repair(&mut self) -> Option<JobKind> {
         for file in self.repairs.damaged.clone() {
             match file {
-                FileId::Start => return Some(Work::RewriteStart(self.start().clone())),
+                FileId::Start => return Some(JobKind::RewriteStart(self.start().clone())),
                 FileId::Snapshot(cut) if cut != self.deleted() => {
                     self.cuts.remove(cut);
                     self.needs_cleanup = true;
-                    return self.take_due_cleanup().map(Work::DeleteUnneeded);
+                    return self.take_due_cleanup().map(JobKind::DeleteUnneeded);
                 }
                 FileId::Log(file)
                     if self.allows_holes() && ValueFile::number_of(file).is_some() =>
                 {
-                    return Some(Work::ValueRepair(Box::new(self.plan_value_file_repair(file)?)));
+                    return Some(JobKind::ValueRepair(Box::new(
+                        self.plan_value_file_repair(file)?,
+                    )));
                 }
                 FileId::Log(_) | FileId::Aside(_) | FileId::Snapshot(_) | FileId::Checkpoint => {}
             }
         }
         if let Some(source) = self.take_next_repair_source() {
-            return Some(Work::ValueRepair(Box::new(self.new_repair([source].into()))));
+            return Some(JobKind::ValueRepair(Box::new(self.new_repair([source].into()))));
         }
         // Delete the quarantined files only when the log is complete again. Until then, they may
         // hold the only copy of a slot or value.
         let Repairs { damaged, quarantined, has_caught_up, .. } = &self.repairs;
         let is_repaired =
             || *has_caught_up && damaged.is_empty() && self.start().holes().next().is_none();
-        (!quarantined.is_empty() && is_repaired()).then_some(Work::DeleteAllQuarantined)
+        (!quarantined.is_empty() && is_repaired()).then_some(JobKind::DeleteAllQuarantined)
     }
 
     /// Plans the deletion of the intact quarantined files whose slots and values the log already
     /// has. One file always stays, and is deleted with the rest of the quarantine when the repair
     /// ends.
-    pub(super) fn plan_quarantine_cleanup(&self) -> Option<Work> {
+    pub(super) fn plan_quarantine_cleanup(&self) -> Option<JobKind> {
         let Repairs { damaged, quarantined, intact_quarantined, .. } = &self.repairs;
         let is_redundant = |span: &QuarantinedRange| {
             (span.slot_after_last <= self.slot || planted(Bug::DropAsideEarly))
@@ -371,7 +379,7 @@ impl<S: Storage> LogFile<S> {
         let redundant: Vec<Generation> =
             redundant.take(quarantined.len().saturating_sub(1)).collect();
         (damaged.is_empty() && !redundant.is_empty() && !planted(Bug::CopyWholeList))
-            .then_some(Work::DeleteQuarantined(redundant))
+            .then_some(JobKind::DeleteQuarantined(redundant))
     }
 
     /// Returns whether a quarantined file that covers `span` may have values that are missing from
@@ -385,7 +393,7 @@ impl<S: Storage> LogFile<S> {
         let start = repair.start();
         let RepairFindings {
             replaced_and_quarantined,
-            read_with_later_slots,
+            files_with_later_slots,
             quarantined_unread,
             intact_quarantined,
             slots,
@@ -401,7 +409,7 @@ impl<S: Storage> LogFile<S> {
             replaced_and_quarantined.into_iter().map(|file| (file, Vec::new()));
         self.repairs.quarantined.extend(
             replaced_and_quarantined
-                .chain(read_with_later_slots)
+                .chain(files_with_later_slots)
                 .map(|(file, runs)| (file, Some(runs))),
         );
         self.repairs.intact_quarantined.extend(intact_quarantined);
@@ -427,8 +435,8 @@ impl<S: Storage> LogFile<S> {
         files: &mut impl Files,
         start: &LogStart,
     ) -> Result<(), StorageError> {
-        let volumes = self.start().volumes.iter().filter(|value_file| !value_file.is_hole());
-        let own = volumes
+        let value_files = self.start().volumes.iter().filter(|value_file| !value_file.is_hole());
+        let own = value_files
             .map(|value_file| (value_file.generation(), value_file.first..=value_file.last))
             .chain(self.segments_with_index_ranges(start.cut));
         let helps = |(file, indices): &(Generation, _)| {
@@ -455,20 +463,20 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Returns the value files `volumes`, without the first one if it is a placeholder for lost
+    /// Returns `value_files`, without the first one if it is a placeholder for lost
     /// values (a hole) that can never be recovered. That is the case once all other learners have
     /// deleted those values. A learner without a retention limit keeps the placeholder.
     pub(super) fn without_unfillable_hole<'a>(
         &self,
-        volumes: &'a [ValueFile],
+        value_files: &'a [ValueFile],
         retention: Retention,
     ) -> &'a [ValueFile] {
         let is_forgotten = |value_file: &ValueFile| {
             value_file.is_hole() && value_file.last <= self.repairs.deleted_by_others_through
         };
-        match volumes {
+        match value_files {
             [first, rest @ ..] if is_forgotten(first) && retention != Retention::default() => rest,
-            _ => volumes,
+            _ => value_files,
         }
     }
 
@@ -517,7 +525,7 @@ impl<S: Storage> LogFile<S> {
     fn plan_value_file_repair(&self, file: Generation) -> Option<ValueRepair> {
         let mut repair = self.new_repair(VecDeque::new());
         let value_file =
-            repair.volumes.iter_mut().find(|value_file| value_file.generation() == file)?;
+            repair.value_files.iter_mut().find(|value_file| value_file.generation() == file)?;
         repair.sources.push_back(RepairSource::Replaced(file, value_file.first..=value_file.last));
         *value_file = repair.packer.numbered_hole(*value_file);
         Some(ValueRepair { have_value_files_changed: true, ..repair })
@@ -552,7 +560,7 @@ impl<S: Storage> LogFile<S> {
         let is_quarantined = matches!(sources.front(), Some(RepairSource::Quarantined(_)));
         ValueRepair {
             cut: self.deleted(),
-            volumes: self.start().volumes.to_vec(),
+            value_files: self.start().volumes.to_vec(),
             have_value_files_changed: false,
             sources,
             final_write: FinalWrite::Start,

@@ -330,9 +330,9 @@ impl Retention {
 }
 
 impl Cut {
-    /// Returns the snapshot point for the state `log`. `segment` contains the slot that follows it.
-    pub(super) fn of(log: &Snapshot, segment: Generation, at_ms: u64) -> Self {
-        Self { slot: log.slot(), index: log.index(), segment: segment.get(), at_ms }
+    /// Returns the snapshot point for `snapshot`. `segment` contains the slot that follows it.
+    pub(super) fn of(snapshot: &Snapshot, segment: Generation, at_ms: u64) -> Self {
+        Self { slot: snapshot.slot(), index: snapshot.index(), segment: segment.get(), at_ms }
     }
 
     /// Returns the segment that contains the first slot after the snapshot.

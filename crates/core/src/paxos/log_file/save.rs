@@ -41,14 +41,14 @@ pub struct Saving {
 pub struct WrongMemory;
 
 impl Saving {
-    /// Prepares a checkpoint of the state `log`. The checkpoint also becomes the first snapshot of
+    /// Prepares a checkpoint of `snapshot`. The checkpoint also becomes the first snapshot of
     /// a log that begins at `start`.
-    pub(super) fn for_new_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
+    pub(super) fn for_new_start(snapshot: &Snapshot, summary: Summary, start: LogStart) -> Self {
         let cut = start.cut;
         let mut cuts = Cuts::default();
         cuts.begin_at(start);
-        let encoder = checkpoint_encoder(summary, cut.segment(), log, &cuts);
-        let unverified_keys = Some(log.store.clone());
+        let encoder = checkpoint_encoder(summary, cut.segment(), snapshot, &cuts);
+        let unverified_keys = Some(snapshot.store.clone());
         Self {
             slot: cut.slot,
             unverified_keys,
@@ -86,19 +86,19 @@ impl<S: Storage> LogFile<S> {
         })
     }
 
-    /// Writes a checkpoint of `log`, and deletes what `retention` does not keep. Does nothing if
-    /// some slots of `log` are not durable yet.
+    /// Writes a checkpoint of `snapshot`, and deletes what `retention` does not keep. Does nothing
+    /// if some slots of `snapshot` are not durable yet.
     ///
     /// # Errors
     /// When the disk returns an error.
     pub fn save(
         &mut self,
         files: &mut impl Files,
-        log: &Snapshot,
+        snapshot: &Snapshot,
         retention: Retention,
         now_ms: u64,
     ) -> Result<(), StorageError> {
-        let mut saving = self.begin_save(files, log, retention, now_ms)?;
+        let mut saving = self.begin_save(files, snapshot, retention, now_ms)?;
         while let Some(begun) = saving {
             saving = self.continue_save(files, begun)?;
         }
@@ -106,18 +106,18 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// Begins [`LogFile::save`] in steps, which [`LogFile::continue_save`] carries out. Returns
-    /// `None` if some slots of `log` are not durable yet.
+    /// `None` if some slots of `snapshot` are not durable yet.
     ///
     /// # Errors
     /// When the disk returns an error.
     pub fn begin_save(
         &self,
         files: &mut impl Files,
-        log: &Snapshot,
+        snapshot: &Snapshot,
         retention: Retention,
         now_ms: u64,
     ) -> Result<Option<Saving>, StorageError> {
-        let Some(mut saving) = self.plan_save(log, retention, now_ms) else { return Ok(None) };
+        let Some(mut saving) = self.plan_save(snapshot, retention, now_ms) else { return Ok(None) };
         saving.step(files)?;
         Ok(Some(saving))
     }
@@ -140,11 +140,16 @@ impl<S: Storage> LogFile<S> {
         Ok(None)
     }
 
-    /// Plans a checkpoint of the state `log`: whether it is also kept as a snapshot, and which
+    /// Plans a checkpoint of `snapshot`: whether it is also kept as a snapshot file, and which
     /// slots it deletes. `None` if some slots in that state are not durable yet.
-    pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
-        let generation = self.first_segment_to_replay(log)?;
-        let here = Cut::of(log, generation, now_ms);
+    pub(super) fn plan_save(
+        &self,
+        snapshot: &Snapshot,
+        keep: Retention,
+        now_ms: u64,
+    ) -> Option<Saving> {
+        let generation = self.first_segment_to_replay(snapshot)?;
+        let here = Cut::of(snapshot, generation, now_ms);
         let mut cuts = self.cuts.clone();
         // If enough key-value writes have accumulated, also keep this checkpoint as a snapshot, so
         // that they can be deleted later. Such writes alone never trigger a checkpoint, because the
@@ -163,10 +168,10 @@ impl<S: Storage> LogFile<S> {
         }
         let oldest_needed_segment = exceeded
             .map(|cut| if planted(Bug::DeleteNeeded) { generation.next() } else { cut.segment() });
-        let encoder = checkpoint_encoder(self.summary(), generation, log, &cuts);
+        let encoder = checkpoint_encoder(self.summary(), generation, snapshot, &cuts);
         Some(Saving {
             slot: here.slot,
-            unverified_keys: Some(log.store.clone()),
+            unverified_keys: Some(snapshot.store.clone()),
             encoder,
             cuts,
             cut,
@@ -216,11 +221,11 @@ impl<S: Storage> LogFile<S> {
         let empty = cuts
             .newest_old_cut_without_values(here, &self.gaps)
             .filter(|_| !self.can_use_value_files());
-        let is_free = |cut: &Cut| self.protected_after_slot.is_none_or(|slot| cut.slot <= slot);
+        let is_free = |cut: &Cut| self.keep_slots_after.is_none_or(|slot| cut.slot <= slot);
         exceeded.max(empty).filter(|cut| self.may_delete_slots() && is_free(cut))
     }
 
-    /// Installs the snapshot `log`, which came from another learner, and continues the log after
+    /// Installs `snapshot`, which came from another learner, and continues the log after
     /// it. Everything before the snapshot is deleted, except for the value files that were passed
     /// to [`LogFile::expect_restore`].
     ///
@@ -232,20 +237,20 @@ impl<S: Storage> LogFile<S> {
     pub fn restore(
         mut self,
         files: &mut impl Files,
-        log: &Snapshot,
+        snapshot: &Snapshot,
         now_ms: u64,
     ) -> Result<Self, JournalError> {
-        assert!(log.slot() > self.slot, "a snapshot brings later slots");
+        assert!(snapshot.slot() > self.slot, "a snapshot brings later slots");
         let epoch = self.epoch.clone().expect("the epoch is on disk");
-        self = self.raise_format(log.format())?;
+        self = self.raise_format(snapshot.format())?;
         // Begin a new segment for the slots after the snapshot. If they shared a segment with older
         // slots, a reader would not notice the gap between them.
         self.journal.begin_segment()?;
         (self, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
-        self.slot = log.slot();
-        self.index = log.index();
-        self.gaps = log.gaps();
-        self.restart_log_at_snapshot(files, log, now_ms).map_err(|source| {
+        self.slot = snapshot.slot();
+        self.index = snapshot.index();
+        self.gaps = snapshot.gaps();
+        self.restart_log_at_snapshot(files, snapshot, now_ms).map_err(|source| {
             let generation = self.end_as_cut(now_ms).unwrap_or_default().segment();
             let position = Position { generation, offset: 0 };
             JournalError::Storage { act: "keep a snapshot", position, source }
@@ -253,13 +258,13 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
-    /// Makes the log on disk begin anew in its newest segment. The state `log` is written both as
+    /// Makes the log on disk begin anew in its newest segment. `snapshot` is written both as
     /// the checkpoint and as the first snapshot. The value files that were passed to
     /// [`LogFile::expect_restore`] are kept.
     pub(super) fn restart_log_at_snapshot(
         &mut self,
         files: &mut impl Files,
-        log: &Snapshot,
+        snapshot: &Snapshot,
         now_ms: u64,
     ) -> Result<(), StorageError> {
         let cut = self.end_as_cut(now_ms).unwrap_or_default();
@@ -270,10 +275,10 @@ impl<S: Storage> LogFile<S> {
         self.quarantine_sources_for_holes(files, &start)?;
         // The snapshot takes effect when the checkpoint is replaced. A crash before that leaves the
         // old state.
-        let mut saving = Saving::for_new_start(log, self.summary(), start);
+        let mut saving = Saving::for_new_start(snapshot, self.summary(), start);
         while saving.step(files)? {}
         self.finish_save(saving);
-        self.protected_after_slot = None;
+        self.keep_slots_after = None;
         self.forget_damage_in_unneeded_files();
         self.take_due_cleanup().map_or(Ok(()), |needed| needed.delete_unneeded_files(files))
     }
@@ -284,26 +289,26 @@ impl<S: Storage> LogFile<S> {
         self.format >= FormatVersion::SNAPSHOTS
     }
 
-    /// Returns the segment from which a restart must replay after a checkpoint of the state `log`.
+    /// Returns the segment from which a restart must replay after a checkpoint of `snapshot`.
     /// It is no later than the segment with the next entry. `None` if some slots in that state are
     /// not durable yet.
-    pub(super) fn first_segment_to_replay(&self, log: &Snapshot) -> Option<Generation> {
-        if log.slot() > self.slot {
+    pub(super) fn first_segment_to_replay(&self, snapshot: &Snapshot) -> Option<Generation> {
+        if snapshot.slot() > self.slot {
             return None;
         }
         let (generation, _) = self.journal.segments().iter().rev().find(|(_, info)| {
-            first_entry(info).is_some_and(|(first, _)| first <= log.slot().next())
+            first_entry(info).is_some_and(|(first, _)| first <= snapshot.slot().next())
         })?;
         Some(*generation)
     }
 }
 
-/// Creates the encoder for a checkpoint of the state `log`. A restart from that checkpoint replays
+/// Creates the encoder for a checkpoint of `snapshot`. A restart from that checkpoint replays
 /// the slots from the segment `generation` on.
 fn checkpoint_encoder(
     log_summary: Summary,
     generation: Generation,
-    log: &Snapshot,
+    snapshot: &Snapshot,
     cuts: &Cuts,
 ) -> Encoder {
     let mut summary = bytes::BytesMut::new();
@@ -313,11 +318,11 @@ fn checkpoint_encoder(
     let head = CheckpointBytes {
         generation: generation.get(),
         summary: summary.freeze(),
-        log: Some(log.log.clone()),
+        log: Some(snapshot.log.clone()),
         deleted_slot: slot.get(),
         deleted_index: index.get(),
         volumes: volumes.map(ValueFile::encode_as_protobuf).collect(),
         keys_sum: None,
     };
-    Encoder::new(head, log)
+    Encoder::new(head, snapshot)
 }

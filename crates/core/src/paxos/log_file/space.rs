@@ -81,7 +81,7 @@ impl<S: Storage> LogFile<S> {
         let reserve =
             keys_bytes + (moved + SEGMENTS_RESERVED_FOR_WRITES) * self.journal.segment_bytes();
         self.usage.is_disk_nearly_full = free_bytes < 2 * reserve;
-        if free_bytes < reserve { self.journal.space_in_reserve() } else { Space::Enough }
+        if free_bytes < reserve { self.journal.shortage_severity() } else { Space::Enough }
     }
 
     /// Returns how many more free bytes a repair would need, or 0 if there are enough. A repair
@@ -159,7 +159,7 @@ impl<S: Storage> LogFile<S> {
 
     /// Returns whether the disk has space for the new segment that [`LogFile::restore`] begins.
     pub fn has_space_to_restore(&mut self) -> bool {
-        self.journal.has_next_segment()
+        self.journal.try_reserve_next_segment()
     }
 
     /// Returns how many segments of old key-value writes to keep. These writes let a lagging

@@ -87,13 +87,13 @@ struct EncodingPass {
     /// How many bytes of the log were scanned to fill the current value file.
     scanned_bytes: usize,
     /// Verifies that no value of the list is missing from the output.
-    check: ListCheck,
+    completeness_check: ListCheck,
     /// The value files that are complete but not returned yet, with their bytes.
     ready_value_files: VecDeque<(ValueFile, Vec<u8>)>,
     /// The value files that were returned so far.
-    volumes: Vec<ValueFile>,
+    value_files: Vec<ValueFile>,
     /// Encodes the snapshot, which follows the last value file.
-    snapshot: Encoder,
+    snapshot_encoder: Encoder,
 }
 
 impl StateStream {
@@ -171,11 +171,13 @@ impl StateStream {
         }
         let mut part = Vec::with_capacity(length_max);
         let mut kept = VecDeque::new();
-        let volumes = self.pass.volumes.len();
-        while part.is_empty() || part.len() < length_max && self.pass.volumes.len() == volumes {
+        let file_count = self.pass.value_files.len();
+        while part.is_empty()
+            || part.len() < length_max && self.pass.value_files.len() == file_count
+        {
             let known = self.buffered_output.pop_front().map(|buffered| Ok(Some(buffered)));
             let Some(mut bytes) = known.unwrap_or_else(|| self.pass.next(reader))? else { break };
-            let skipped = length_of(&bytes).min(offset - self.buffered_output_offset);
+            let skipped = len_as_u64(&bytes).min(offset - self.buffered_output_offset);
             bytes.advance(usize::try_from(skipped).unwrap_or(bytes.len()));
             self.buffered_output_offset += skipped;
             part.extend_from_slice(&bytes.slice(..bytes.len().min(length_max - part.len())));
@@ -213,11 +215,11 @@ impl StreamInput {
                 last_file_number + 1,
                 u64::try_from(*part_bytes_max).unwrap_or(u64::MAX),
             ),
-            check: ListCheck::starting_at(start.cut.index.next(), state.gaps()),
+            completeness_check: ListCheck::starting_at(start.cut.index.next(), state.gaps()),
             scanned_bytes: 0,
             ready_value_files: VecDeque::new(),
-            volumes: Vec::new(),
-            snapshot: Encoder::without_directory(epoch, state),
+            value_files: Vec::new(),
+            snapshot_encoder: Encoder::for_portable_snapshot(epoch, state),
         }
     }
 
@@ -230,16 +232,16 @@ impl StreamInput {
         let mut pass = self.begin_pass();
         let mut generated_bytes = 0;
         while let Some(bytes) = pass.next(reader)? {
-            generated_bytes += length_of(&bytes);
+            generated_bytes += len_as_u64(&bytes);
         }
-        if !pass.check.ends_at(self.state.index()) {
+        if !pass.completeness_check.ends_at(self.state.index()) {
             return Err(StorageError::new("the log lacks values"));
         }
         let cut = Cut { slot: self.state.slot(), index: self.state.index(), ..Cut::default() };
-        let volumes = self.start.volumes.iter().chain(&pass.volumes).copied().collect();
+        let volumes = self.start.volumes.iter().chain(&pass.value_files).copied().collect();
         let start = LogStart { cut, volumes };
         let generated_bytes_offset =
-            start.source_of(0).1 - pass.volumes.iter().map(|it| it.bytes).sum::<u64>();
+            start.source_of(0).1 - pass.value_files.iter().map(|it| it.bytes).sum::<u64>();
         Ok(TransferLayout {
             start,
             generated_bytes_offset,
@@ -268,15 +270,15 @@ impl EncodingPass {
         let Some((value_file, bytes)) =
             self.ready_value_files.pop_front().or_else(|| self.packer.take_open_file())
         else {
-            return Ok(self.snapshot.next().map(Bytes::from));
+            return Ok(self.snapshot_encoder.next().map(Bytes::from));
         };
-        self.volumes.push(value_file);
+        self.value_files.push(value_file);
         Ok(Some(bytes.into()))
     }
 
     /// Adds the values of `entry` to the current value file, and ends that file once it is full.
     fn pack(&mut self, entry: &StoredEntry) {
-        self.check.add(entry);
+        self.completeness_check.add(entry);
         self.scanned_bytes += entry.batch.len();
         if self.packer.buffer_entry(entry) || self.scanned_bytes >= SCANNED_BYTES_PER_FILE_MAX {
             self.scanned_bytes = 0;
@@ -285,6 +287,6 @@ impl EncodingPass {
     }
 }
 
-pub(super) fn length_of(bytes: &[u8]) -> u64 {
+pub(super) fn len_as_u64(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }

@@ -81,7 +81,7 @@ pub(super) fn reader_of(bytes: &Bytes) -> impl ReadAt {
 #[derive(Debug)]
 pub struct Transfer {
     /// The sender's value files, each with the offset in the transfer at which it begins.
-    volumes: Vec<(u64, ValueFile)>,
+    value_files: Vec<(u64, ValueFile)>,
     /// The offset at which the snapshot begins.
     pub(super) snapshot_offset: u64,
     /// The state in the snapshot, if it was loaded while it arrived.
@@ -100,7 +100,7 @@ enum ListItem<'a> {
 #[derive(Debug)]
 pub struct Unpacked {
     pub(in crate::paxos) epoch: Epoch,
-    pub(in crate::paxos) log: StateMachine,
+    pub(in crate::paxos) state_machine: StateMachine,
     /// The new start of the log. Its value files can already be read, but its snapshot is not
     /// written until [`LogFile::restore`].
     pub start: LogStart,
@@ -117,9 +117,10 @@ impl Unpacked {
     }
 
     /// Combines a decoded snapshot and its value files into a log that begins at that snapshot.
-    fn of(Checkpoint { epoch, log, .. }: Checkpoint, volumes: &[ValueFile]) -> Self {
-        let cut = Cut { slot: log.slot(), index: log.index(), ..Cut::default() };
-        Self { epoch, log, start: LogStart { cut, volumes: volumes.into() } }
+    fn of(Checkpoint { epoch, state_machine, .. }: Checkpoint, value_files: &[ValueFile]) -> Self {
+        let cut =
+            Cut { slot: state_machine.slot(), index: state_machine.index(), ..Cut::default() };
+        Self { epoch, state_machine, start: LogStart { cut, volumes: value_files.into() } }
     }
 }
 
@@ -129,23 +130,29 @@ impl Transfer {
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
         let transfer = Self::read_layout(read)?;
-        let log = transfer.decode_snapshot(Decoder::without_keys(), read).ok()?.log;
-        transfer.verify(slot, &log, read)
+        let state_machine =
+            transfer.decode_snapshot(Decoder::without_keys(), read).ok()?.state_machine;
+        transfer.verify(slot, &state_machine, read)
     }
 
     /// Marks each value file that begins in the byte range `dropped` as missing (a hole), because
     /// the receiver has not stored it.
     pub(super) fn with_holes_in(mut self, dropped: &Range<u64>) -> Self {
-        for (_, value_file) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
+        for (_, value_file) in self.value_files.iter_mut().filter(|(at, _)| dropped.contains(at)) {
             value_file.bytes = 0;
         }
         self
     }
 
-    /// Verifies the received data. `log` is the decoded snapshot. Returns `None` unless it is at
-    /// `slot`, and the value files match its list of values.
-    pub(super) fn verify(self, slot: Slot, log: &StateMachine, read: &impl ReadAt) -> Option<Self> {
-        let mut values = ListCheck::before(log);
+    /// Verifies the received data. `state_machine` is the decoded snapshot. Returns `None` unless
+    /// it is at `slot`, and the value files match its list of values.
+    pub(super) fn verify(
+        self,
+        slot: Slot,
+        state_machine: &StateMachine,
+        read: &impl ReadAt,
+    ) -> Option<Self> {
+        let mut values = ListCheck::before(state_machine);
         let checked = self.visit_list_items(read, |item| {
             match item {
                 ListItem::Entry(entry) => values.add(entry),
@@ -154,17 +161,18 @@ impl Transfer {
             Ok(())
         });
         // A snapshot at another slot than the announced one could move the learner backwards.
-        (log.slot() == slot && checked.is_ok() && values.leads_to(log)).then_some(self)
+        (state_machine.slot() == slot && checked.is_ok() && values.leads_to(state_machine))
+            .then_some(self)
     }
 
     /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
     /// `None` if the leading `LogStart` is damaged or cannot be read.
     pub(super) fn read_layout(read: &impl ReadAt) -> Option<Self> {
-        let mut transfer = Self { volumes: Vec::new(), snapshot_offset: 0, loaded_state: None };
+        let mut transfer = Self { value_files: Vec::new(), snapshot_offset: 0, loaded_state: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
             transfer.snapshot_offset = u64::try_from(length).ok()?;
             for value_file in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {
-                transfer.volumes.push((transfer.snapshot_offset, *value_file));
+                transfer.value_files.push((transfer.snapshot_offset, *value_file));
                 transfer.snapshot_offset =
                     transfer.snapshot_offset.checked_add(value_file.bytes)?;
             }
@@ -174,7 +182,9 @@ impl Transfer {
 
     /// Returns whether the transfer is missing values after `index`.
     pub(in crate::paxos) fn has_hole_after(&self, index: Index) -> bool {
-        self.volumes.iter().any(|(_, value_file)| value_file.is_hole() && value_file.last > index)
+        self.value_files
+            .iter()
+            .any(|(_, value_file)| value_file.is_hole() && value_file.last > index)
     }
 
     /// Decodes the snapshot with the decoder `state`, unless it was loaded while it arrived.
@@ -204,7 +214,7 @@ impl Transfer {
         read: &impl ReadAt,
         mut visit: impl FnMut(ListItem<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        for (begin, value_file) in &self.volumes {
+        for (begin, value_file) in &self.value_files {
             if value_file.is_hole() {
                 visit(ListItem::Hole(*value_file))?;
                 continue;
@@ -231,7 +241,7 @@ impl<S: Storage> LogFile<S> {
     /// from the learner's old files.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
-        let Transfer { volumes, snapshot_offset, .. } = Transfer::read_layout(read)?;
+        let Transfer { value_files, snapshot_offset, .. } = Transfer::read_layout(read)?;
         // Find the values that this learner already has, in its log or in quarantined (damaged)
         // files. Skipping them means recording them as missing, which needs format version 8. A
         // quarantined file proves that version if its batch headers have a salt (a random marker),
@@ -240,7 +250,7 @@ impl<S: Storage> LogFile<S> {
         let own = self.start().deleted_index().next()
             ..=in_log.max(self.repairs.last_quarantined_index())?;
         let known = || {
-            volumes.iter().filter(|(_, value_file)| {
+            value_files.iter().filter(|(_, value_file)| {
                 own.contains(&value_file.first) && own.contains(&value_file.last)
             })
         };
@@ -267,25 +277,26 @@ impl<S: Storage> LogFile<S> {
             ListItem::Entry(entry) => packer.add(files, entry),
             ListItem::Hole(hole) => packer.add_hole(files, Some(hole)),
         })?;
-        let mut volumes = packer.finish(files)?;
+        let mut value_files = packer.finish(files)?;
         let state = transfer.decode_snapshot(Decoder::default(), read)?;
-        let deleted =
-            volumes.first().map_or(state.log.index(), |value_file| value_file.first.previous());
+        let deleted = value_files
+            .first()
+            .map_or(state.state_machine.index(), |value_file| value_file.first.previous());
         // The sender may have deleted old values that this learner must keep. Record them as
         // missing, so that a repair restores them from this learner's old files. Do that only if
         // this learner's values reach up to the sender's first value. Otherwise no learner could
         // supply the values in between.
         if self.keeps_all_values
             && deleted <= self.index
-            && state.log.format() >= FormatVersion::REPAIRS
+            && state.state_machine.format() >= FormatVersion::REPAIRS
         {
             let own_deleted = self.start().deleted_index();
-            let at_ms = volumes.first().map_or(0, |it| it.at_ms);
+            let at_ms = value_files.first().map_or(0, |it| it.at_ms);
             let hole = ValueFile::hole(Slot::ZERO, own_deleted, deleted, at_ms, &self.gaps);
-            volumes.splice(..0, hole.map(|hole| packer.numbered_hole(hole)));
+            value_files.splice(..0, hole.map(|hole| packer.numbered_hole(hole)));
         }
-        let unpacked = Unpacked::of(state, &volumes);
-        self.expect_restore(volumes);
+        let unpacked = Unpacked::of(state, &value_files);
+        self.expect_restore(value_files);
         Ok(unpacked)
     }
 }

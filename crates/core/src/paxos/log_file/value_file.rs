@@ -7,11 +7,11 @@
 //! A *hole* is an item in the list of value files that stands for values that were lost to damage.
 //! It has no file.
 
-use super::stream::length_of;
+use super::stream::len_as_u64;
 use super::{Files, Mark, StoredEntry};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::ValueFileBytes;
-use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
+use crate::paxos::journal::{Generation, Position, StorageError, encode_value_file_batch};
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
@@ -192,7 +192,7 @@ impl Packer {
     pub(super) fn take_open_file(&mut self) -> Option<(ValueFile, Vec<u8>)> {
         self.end_batch();
         let value_file =
-            ValueFile { bytes: length_of(&self.open_file_bytes), ..self.open_file.take()? };
+            ValueFile { bytes: len_as_u64(&self.open_file_bytes), ..self.open_file.take()? };
         self.next_number += 1;
         Some((value_file, std::mem::take(&mut self.open_file_bytes)))
     }
@@ -230,7 +230,8 @@ impl Packer {
     /// Encodes the buffered entries as one batch of the open file.
     fn end_batch(&mut self) {
         if let Some(value_file) = self.open_file.filter(|_| !self.batch.is_empty()) {
-            self.open_file_bytes.extend_from_slice(&batch_of(value_file.generation(), &self.batch));
+            self.open_file_bytes
+                .extend_from_slice(&encode_value_file_batch(value_file.generation(), &self.batch));
             self.batch.clear();
             self.batch_bytes = 0;
         }

@@ -55,8 +55,8 @@ pub(super) struct ValueRepair {
     pub(super) cut: Cut,
     /// The value files that the log will have, with placeholders (holes) for the values that are
     /// still lost. Updated as values are recovered.
-    pub(super) volumes: Vec<ValueFile>,
-    /// Whether `volumes` differ from those of the log.
+    pub(super) value_files: Vec<ValueFile>,
+    /// Whether `value_files` differ from those of the log.
     pub(super) have_value_files_changed: bool,
     /// The files and fetched entries that are still to be searched for lost values.
     pub(super) sources: VecDeque<RepairSource>,
@@ -86,7 +86,7 @@ pub(super) struct RepairFindings {
     pub(super) replaced_and_quarantined: Vec<Generation>,
     /// The quarantined files that were read. Each comes with the ranges of its slots that cannot be
     /// delivered yet, because they do not directly follow the end of the log.
-    pub(super) read_with_later_slots: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
+    pub(super) files_with_later_slots: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
     /// The replaced files that were quarantined without being read.
     pub(super) quarantined_unread: Vec<Generation>,
     /// The quarantined files that were read and showed no damage.
@@ -129,7 +129,7 @@ impl ValueRepair {
 
     /// Returns the start that the log has after the repair.
     pub(super) fn start(&self) -> LogStart {
-        LogStart { cut: self.cut, volumes: self.volumes.as_slice().into() }
+        LogStart { cut: self.cut, volumes: self.value_files.as_slice().into() }
     }
 
     /// Reads the next source or, once all are read, does one step of the final write. Returns
@@ -174,7 +174,7 @@ impl ValueRepair {
                 let entries = self.salvage_entries(FileId::Log(file), reader)?;
                 self.fill_holes(files, &entries)?;
                 if self
-                    .volumes
+                    .value_files
                     .iter()
                     .any(|value_file| value_file.is_hole() && overlaps(value_file, &indices))
                 {
@@ -241,7 +241,7 @@ impl ValueRepair {
                 later.push(first.slot..=last.slot);
             }
         }
-        self.findings.read_with_later_slots.push((file, later));
+        self.findings.files_with_later_slots.push((file, later));
     }
 
     /// Writes those `entries` whose values the log has lost into new value files. The entries must
@@ -251,14 +251,14 @@ impl ValueRepair {
         files: &mut impl Files,
         entries: &[StoredEntry],
     ) -> Result<(), StorageError> {
-        for value_file in std::mem::take(&mut self.volumes) {
+        for value_file in std::mem::take(&mut self.value_files) {
             let filled = if value_file.is_hole() {
                 self.fill_hole(files, value_file, entries)?
             } else {
                 None
             };
             self.have_value_files_changed |= filled.is_some();
-            self.volumes.extend(filled.unwrap_or_else(|| vec![value_file]));
+            self.value_files.extend(filled.unwrap_or_else(|| vec![value_file]));
         }
         Ok(())
     }

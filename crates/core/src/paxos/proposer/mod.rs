@@ -9,7 +9,7 @@
 //!
 //! ```text
 //!            epoch found            no heartbeat          no leader             promises
-//!  Formation ──────────► Following ────────────► Asking ───────────► Preparing ─────────► Leading
+//!  Formation ──────────► Following ───────────► PreVoting ─────────► Preparing ─────────► Leading
 //!                          ▲   │                   │                  ▲  │  ▲               │  │
 //!                          │   └─ leader resigns ──┼──────────────────┘  │  └── new ballot ─┘  │
 //!                          └───────────────────────┴─────────────────────┴─────────────────────┘
@@ -176,7 +176,7 @@ impl Proposer {
             Input::Peers(peers) => shared.cluster.set_peers(peers),
             Input::Settings(settings) => phase.on_settings(shared, now, settings),
             Input::Quota(quota) => shared.file.set_quota(quota),
-            Input::Leave => phase.on_leave(shared, now, out),
+            Input::Leave => phase.on_shutdown_requested(shared, now, out),
         }
     }
 
@@ -228,7 +228,7 @@ impl Proposer {
     /// If the edit cannot be applied now. Nothing has changed then.
     pub fn follow_file(&mut self, now: Instant, plan: &FilePlan) -> Result<(), ChangeRefusal> {
         let leading = self.phase.as_leading_mut().ok_or(ChangeRefusal::NotLeader)?;
-        leading.follow_file(&mut self.shared, now, plan)
+        leading.apply_config_file_edit(&mut self.shared, now, plan)
     }
 
     /// Takes the next step of a request that changes the table of machines. Call this in every
@@ -241,7 +241,7 @@ impl Proposer {
         calling: &mut Calling,
     ) -> Poll<Result<Epoch, CallRefusal>> {
         let outcome = self.phase.advance_member_call(&mut self.shared, now, calling);
-        calling.to_poll(now, outcome)
+        calling.outcome_to_poll(now, outcome)
     }
 
     /// Checks what must hold after each [`Proposer::flush`], whatever other nodes have sent. The

@@ -68,8 +68,8 @@ impl Proposer {
         ProposerStatus {
             is_leader: leading.is_some(),
             is_settled: pipeline.is_some_and(Pipeline::has_chosen_own_slot),
-            in_election: matches!(phase, Phase::Asking(_) | Phase::Preparing(_)),
-            leader: leading.map(Leading::ballot).or_else(|| shared.live_leader(now)),
+            in_election: matches!(phase, Phase::PreVoting(_) | Phase::Preparing(_)),
+            leader: leading.map(Leading::ballot).or_else(|| shared.live_leader_ballot(now)),
             epoch: self.epoch(),
             change: leading.and_then(Leading::change_status).or_else(abandoned_change),
             highest_round: shared.leadership.highest_round(),
@@ -116,7 +116,7 @@ impl Proposer {
     /// acceptor.
     #[doc(hidden)]
     pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
-        self.shared.distance.take_probes()
+        self.shared.distance.take_measured_round_trips()
     }
 
     /// Returns whether every quorum contains an acceptor with a long round-trip time. As a leader,

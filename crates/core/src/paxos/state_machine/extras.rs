@@ -52,7 +52,7 @@ impl StateMachine {
         let values = extras.values(answer.succeeded);
         let (first, last_index) = self.list.append(command, values);
         if !planted(Bug::AgeByTxnValues) {
-            self.txn_values += last_index.next().beyond(first);
+            self.txn_value_count += last_index.next().beyond(first);
         }
         let succeeded = answer.succeeded;
         let after = self.store.revision();
@@ -92,7 +92,7 @@ impl StateMachine {
     /// Lease renewals are answered by a reduced copy of the state machine. That copy cannot
     /// evaluate transactions, but must evict the same sessions as the original.
     pub(super) fn non_txn_value_count(&self) -> Index {
-        Index::new(self.count() - self.txn_values)
+        Index::new(self.count() - self.txn_value_count)
     }
 
     /// Runs `txn` on the store. If `extras` expects another last index than the list of values has,

@@ -23,7 +23,7 @@ pub(in crate::paxos) struct IdempotencyKeyUse {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct IdempotencyKeys {
     /// The first write that used each key.
-    used: BTreeMap<IdempotencyKey, IdempotencyKeyUse>,
+    first_uses: BTreeMap<IdempotencyKey, IdempotencyKeyUse>,
     /// The idempotency keys in the order of their use, each with the number of values that plain
     /// writes (not transactions) had appended by then.
     keys_by_age: VecDeque<(Index, IdempotencyKey)>,
@@ -35,7 +35,7 @@ impl IdempotencyKeys {
     pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &IdempotencyKeyUse, Index)> {
         self.keys_by_age
             .iter()
-            .filter_map(|(values, key)| Some((*key, self.used.get(key)?, *values)))
+            .filter_map(|(value_count, key)| Some((*key, self.first_uses.get(key)?, *value_count)))
     }
 
     /// Returns the outcome for a write whose `key` was used before: a repetition if `digest`
@@ -45,30 +45,35 @@ impl IdempotencyKeys {
         key: IdempotencyKey,
         digest: ValueDigest,
     ) -> Option<Outcome> {
-        let used = self.used.get(&key).filter(|_| !planted(Bug::IgnoreKey))?;
+        let used = self.first_uses.get(&key).filter(|_| !planted(Bug::IgnoreKey))?;
         if used.digest == digest || planted(Bug::KeyForAnyValue) {
             return Some(Outcome::Repeated { first: used.first, last: used.last });
         }
         Some(Outcome::KeyReused)
     }
 
-    /// Records the first use of the idempotency `key`. `values` is the number of values that plain
-    /// writes have appended so far, including that write.
-    pub(super) fn insert(&mut self, key: IdempotencyKey, used: IdempotencyKeyUse, values: Index) {
-        self.used.insert(key, used);
-        self.keys_by_age.push_back((values, key));
+    /// Records the first use of the idempotency `key`. `value_count` is the number of values that
+    /// plain writes have appended so far, including that write.
+    pub(super) fn insert(
+        &mut self,
+        key: IdempotencyKey,
+        used: IdempotencyKeyUse,
+        value_count: Index,
+    ) {
+        self.first_uses.insert(key, used);
+        self.keys_by_age.push_back((value_count, key));
     }
 
     /// Forgets each idempotency key after which plain writes have appended at least
-    /// `idempotency_window` values. `values` is the number of values that they have appended in
-    /// total.
-    pub(super) fn evict(&mut self, values: Index, limits: LogLimits) {
+    /// `idempotency_window` values. `value_count` is the number of values that they have appended
+    /// in total.
+    pub(super) fn evict(&mut self, value_count: Index, limits: LogLimits) {
         while let Some(&(at, key)) = self.keys_by_age.front() {
-            if values.beyond(at) < limits.idempotency_window {
+            if value_count.beyond(at) < limits.idempotency_window {
                 break;
             }
             self.keys_by_age.pop_front();
-            self.used.remove(&key);
+            self.first_uses.remove(&key);
         }
     }
 }

@@ -65,9 +65,9 @@ impl ListCheck {
     /// Creates a check for values that may begin at any index, and must end with the last value
     /// that the given state machine has applied.
     #[must_use]
-    pub fn before(log: &StateMachine) -> Self {
+    pub fn before(state_machine: &StateMachine) -> Self {
         Self {
-            gaps: log.gaps().clone(),
+            gaps: state_machine.gaps().clone(),
             range: None,
             hash: 0,
             is_in_order: true,
@@ -121,10 +121,10 @@ impl ListCheck {
     /// Returns whether the checked values end with the last value that the given state machine has
     /// applied. If the check has covered the whole list of values, the hashes must match too.
     #[must_use]
-    pub fn leads_to(&self, log: &StateMachine) -> bool {
-        let is_complete = self.found().is_some_and(|(_, count)| count == log.count());
-        self.ends_at(log.index())
-            && (!is_complete || self.has_skipped || self.hash == log.list_hash())
+    pub fn leads_to(&self, state_machine: &StateMachine) -> bool {
+        let is_complete = self.found().is_some_and(|(_, count)| count == state_machine.count());
+        self.ends_at(state_machine.index())
+            && (!is_complete || self.has_skipped || self.hash == state_machine.list_hash())
     }
 }
 

@@ -168,20 +168,20 @@ pub struct StateMachine {
     /// The length and the hash of the list of values.
     list: List,
     /// How many values were appended by transactions, and not by plain writes.
-    txn_values: u64,
+    txn_value_count: u64,
     /// The key-value store.
     store: Store,
     /// A hash over all changes of the key-value store; 0 if there was none.
     keys_hash: u128,
     /// How many requests to the key-value store were applied or refused.
-    requests: u64,
+    kv_request_count: u64,
     /// The time at which a restore last skipped revisions (see [`Jump`]), in milliseconds
     /// since 1970. 0 if none did.
     pub(crate) jumped_ms: u64,
     /// The cluster's active format version, which decides which features commands may use.
     format: FormatVersion,
     /// The log's record of which configuration file was last applied.
-    file: Option<FileRecord>,
+    file_record: Option<FileRecord>,
     /// The counter of leader changes that etcd's clients see as `raft_term`.
     term: Term,
 }
@@ -197,13 +197,13 @@ impl StateMachine {
             idempotency: IdempotencyKeys::default(),
             receipts: Receipts::default(),
             list: List::default(),
-            txn_values: 0,
+            txn_value_count: 0,
             store: Store::default(),
             keys_hash: 0,
-            requests: 0,
+            kv_request_count: 0,
             jumped_ms: 0,
             format: FormatVersion::FIRST,
-            file: None,
+            file_record: None,
             term: Term::FIRST,
         }
     }
@@ -250,7 +250,7 @@ impl StateMachine {
     /// Whether any request to the key-value store was delivered.
     #[must_use]
     pub const fn has_requests(&self) -> bool {
-        self.requests > 0
+        self.kv_request_count > 0
     }
 
     /// Returns a reduced copy of the state machine that answers lease renewals; see
@@ -282,7 +282,7 @@ impl StateMachine {
     /// Learners at the same position have the same state.
     #[must_use]
     pub fn position(&self) -> Index {
-        self.list.index.plus(self.requests)
+        self.list.index.plus(self.kv_request_count)
     }
 
     /// The indices below [`StateMachine::index`] that have no value.
@@ -328,7 +328,7 @@ impl StateMachine {
     /// The log's record of which configuration file was last applied.
     #[must_use]
     pub const fn file(&self) -> Option<FileRecord> {
-        self.file
+        self.file_record
     }
 
     /// Applies the batch that was chosen for the next slot, and returns the outcomes of its
@@ -452,7 +452,7 @@ impl StateMachine {
     /// outcome. Returns `None` if no restart is known.
     #[must_use]
     pub fn orphan(&self, command: CommandId) -> Option<CommandId> {
-        self.sessions.orphan(command)
+        self.sessions.id_to_cancel_if_orphaned(command)
     }
 
     /// The complete state, for a checkpoint.
@@ -479,10 +479,10 @@ impl StateMachine {
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::encode_gap).collect(),
             store: (self.store != Store::default()).then(StoreBytes::default),
-            requests: self.requests,
+            requests: self.kv_request_count,
             jumped_ms: self.jumped_ms,
-            file: self.file.map(file_record_bytes),
-            txn_values: self.txn_values,
+            file: self.file_record.map(file_record_bytes),
+            txn_values: self.txn_value_count,
             receipts: self.receipts.to_bytes(),
             term: self.term.to_numbers(),
             keys_hash: match self.keys_hash {
@@ -510,9 +510,10 @@ impl StateMachine {
         let sessions = snapshot.sessions.into_iter().filter(|_| !planted(Bug::ForgetSessions));
         log.sessions =
             Sessions::restore(snapshot.total_use_count, sessions.map(snapshot::decode_session))?;
-        log.requests = snapshot.requests;
+        log.kv_request_count = snapshot.requests;
         log.jumped_ms = snapshot.jumped_ms;
-        log.file = snapshot.file.map(|mut bytes| take_file_record(&mut bytes)).transpose().ok()?;
+        log.file_record =
+            snapshot.file.map(|mut bytes| take_file_record(&mut bytes)).transpose().ok()?;
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
@@ -522,7 +523,7 @@ impl StateMachine {
                 log.value_count_at_key_use(&used).get().checked_sub(stored.txn_values)?;
             log.idempotency.insert(key, used, Index::new(non_txn_value_count));
         }
-        log.txn_values = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
+        log.txn_value_count = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
         log.term = Term::from_numbers(&snapshot.term)?;
         Some(log)
@@ -560,7 +561,7 @@ impl StateMachine {
     /// Skipped indices add nothing, and a transaction adds one, even if it appends values. The
     /// idempotency keys of plain writes expire by [`Self::non_txn_value_count`] alone.
     fn logical_time(&self) -> Index {
-        self.non_txn_value_count().plus(self.requests)
+        self.non_txn_value_count().plus(self.kv_request_count)
     }
 
     /// Returns how many values had been appended in total just after `used`, the first write with
@@ -610,7 +611,7 @@ impl StateMachine {
             };
             return deliver(outcome, answer);
         }
-        self.requests += 1;
+        self.kv_request_count += 1;
         let before = self.store.revision();
         let applied = match &request {
             Some(_) if !self.are_credentials_valid(pass) => {
@@ -721,11 +722,12 @@ impl StateMachine {
         if let Operation::Seal { epoch } = operation
             && let Some(listing) = epoch.file()
         {
-            self.file = Some(FileRecord::after(self.file, epoch.id().founded, listing));
+            self.file_record =
+                Some(FileRecord::after(self.file_record, epoch.id().founded, listing));
         } else if let Operation::RecordFile { record } = *operation
-            && record == FileRecord::after(self.file, record.founded, record.listing)
+            && record == FileRecord::after(self.file_record, record.founded, record.listing)
         {
-            self.file = Some(record);
+            self.file_record = Some(record);
         }
     }
 

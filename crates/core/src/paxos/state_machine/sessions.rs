@@ -16,10 +16,11 @@ use super::Outcome;
 /// The last use of a session, which decides when the session is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::paxos) struct LastUse {
-    /// A serial number among the uses of all sessions. It orders uses that have the same `age`.
+    /// A serial number among the uses of all sessions. It orders uses that have the same
+    /// `logical_time`.
     pub(in crate::paxos) number: u64,
     /// The state machine's logical time at that use.
-    pub(in crate::paxos) age: Index,
+    pub(in crate::paxos) logical_time: Index,
 }
 
 /// What the learners remember of one session of a gateway.
@@ -44,8 +45,8 @@ pub(in crate::paxos) struct Session {
 
 /// All open sessions.
 ///
-/// Methods that use a session take the `age` of the state machine: a logical time that decides when
-/// a session is evicted. It only rises, and is the same on all learners.
+/// Methods that use a session take the `logical_time` of the state machine, which
+/// decides when a session is evicted. It only rises, and is the same on all learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sessions {
     /// The open sessions, by id.
@@ -86,7 +87,7 @@ impl Sessions {
     }
 
     /// Opens the session of `command`. If it is already open, only marks it as used recently.
-    pub(super) fn open(&mut self, slot: Slot, command: &Command, age: Index) {
+    pub(super) fn open(&mut self, slot: Slot, command: &Command, logical_time: Index) {
         let id = command.id.session;
         self.open.entry(id).or_insert_with(|| Session {
             origin: command.origin,
@@ -97,7 +98,7 @@ impl Sessions {
             outcomes: BTreeMap::new(),
             receipts: BTreeMap::new(),
         });
-        self.mark_as_used(id, age);
+        self.mark_as_used(id, logical_time);
     }
 
     /// Returns the outcome of a command that must not be applied, because its session is not open
@@ -131,8 +132,13 @@ impl Sessions {
     }
 
     /// Remembers the outcome of a new command.
-    pub(super) fn record_outcome(&mut self, command: CommandId, outcome: Outcome, age: Index) {
-        self.mark_as_used(command.session, age);
+    pub(super) fn record_outcome(
+        &mut self,
+        command: CommandId,
+        outcome: Outcome,
+        logical_time: Index,
+    ) {
+        self.mark_as_used(command.session, logical_time);
         if let Some(session) = self.open.get_mut(&command.session) {
             session.is_used = true;
             session.outcomes.insert(command.sequence, outcome);
@@ -194,7 +200,7 @@ impl Sessions {
 
     /// Returns the id with which to cancel `command`, if the gateway that submitted it has
     /// restarted since.
-    pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
+    pub(super) fn id_to_cancel_if_orphaned(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
         let (&id, newest) = self.sessions_of_same_gateway_run(command).next()?;
         // Look for evidence that the gateway has restarted: a later session of the same node that
@@ -220,20 +226,20 @@ impl Sessions {
     }
 
     /// Marks a session as the most recently used one.
-    fn mark_as_used(&mut self, id: SessionId, age: Index) {
+    fn mark_as_used(&mut self, id: SessionId, logical_time: Index) {
         if let Some(session) = self.open.get_mut(&id) {
             self.by_last_use.remove(&(session.last_use, id));
             self.total_use_count += 1;
-            session.last_use = LastUse { number: self.total_use_count, age };
+            session.last_use = LastUse { number: self.total_use_count, logical_time };
             self.by_last_use.insert((session.last_use, id));
         }
     }
 
     /// Evicts the sessions that have been unused for too long, and the least recently used ones
     /// beyond `sessions_max`.
-    pub(super) fn evict(&mut self, age: Index, limits: LogLimits) {
+    pub(super) fn evict(&mut self, logical_time: Index, limits: LogLimits) {
         while let Some(&(last_use, id)) = self.by_last_use.first() {
-            let is_expired = age.beyond(last_use.age) > limits.session_window;
+            let is_expired = logical_time.beyond(last_use.logical_time) > limits.session_window;
             let is_over_limit =
                 u64::try_from(self.open.len()).is_ok_and(|n| n > limits.sessions_max);
             if !is_expired && !is_over_limit {

@@ -1,8 +1,8 @@
 //! The kinds of frames. Each message has a number, which is never reused for another message.
 //!
 //! Each group below begins with the constant for the receiver's role, which is the upper four bits
-//! of its kinds. Proposers and learners use all 16 numbers, so `JOINS` and `REPAIR` have the same
-//! value as their role.
+//! of its kinds. Proposers and learners use all 16 numbers, so `LEARNER_WAITS_TO_JOIN` and `REPAIR`
+//! have the same value as their role.
 
 /// The bits of a kind that name the receiver's role.
 pub(super) const RECEIVER_ROLE_MASK: u8 = 0xf0;
@@ -16,15 +16,15 @@ pub(super) const FORM: u8 = 0x12;
 pub(super) const PREPARE: u8 = 0x13;
 pub(super) const ACCEPT: u8 = 0x14;
 /// Asks for the highest slot that the acceptor has voted in, for a linearizable read.
-pub(super) const HIGHEST_VOTE: u8 = 0x15;
+pub(super) const HIGHEST_VOTE_REQUEST: u8 = 0x15;
 /// A learner asks for the acceptor's votes in the slots that it is missing.
-pub(super) const FETCH: u8 = 0x16;
+pub(super) const FETCH_VOTES: u8 = 0x16;
 /// A learner reports the last slot on its disk, so that the acceptor can trim its votes.
 pub(super) const DURABLE: u8 = 0x17;
 /// Announces that a new epoch has begun.
-pub(super) const BEGUN: u8 = 0x18;
+pub(super) const EPOCH_BEGUN: u8 = 0x18;
 /// Reminds an acceptor of its earlier replies, so that it notices if it has lost them.
-pub(super) const REMEMBERED: u8 = 0x19;
+pub(super) const REPLY_REMINDER: u8 = 0x19;
 
 /// The upper four bits of the kind of every message to a pre-vote responder, the part of an
 /// acceptor that tracks whether a leader is alive.
@@ -39,7 +39,7 @@ pub(super) const PRE_VOTE_RESIGN: u8 = 0x23;
 /// The upper four bits of the kind of every message to a proposer.
 pub(super) const PROPOSER: u8 = 0x30;
 /// A learner reports that it waits to join an existing cluster, so no new one may be formed.
-pub(super) const JOINS: u8 = 0x30;
+pub(super) const LEARNER_WAITS_TO_JOIN: u8 = 0x30;
 /// An acceptor's identity, sent to a proposer.
 pub(super) const PROPOSER_IDENTITY: u8 = 0x31;
 pub(super) const PROMISE: u8 = 0x32;
@@ -65,7 +65,7 @@ pub(super) const PROPOSER_ASK_EPOCH: u8 = 0x3d;
 /// The sender's current epoch, sent to a proposer.
 pub(super) const PROPOSER_EPOCH: u8 = 0x3e;
 /// Reports how full the sender's disk is, and so which kinds of commands it can still store.
-pub(super) const SPACE: u8 = 0x3f;
+pub(super) const DISK_SPACE: u8 = 0x3f;
 
 /// The upper four bits of the kind of every message to a learner.
 pub(super) const LEARNER: u8 = 0x40;
@@ -76,7 +76,7 @@ pub(super) const LEARNER_VOTE: u8 = 0x41;
 /// The value that the leader has proposed for a slot. Votes contain only its digest.
 pub(super) const PROPOSED: u8 = 0x42;
 pub(super) const LEARNER_HEARTBEAT: u8 = 0x43;
-/// An acceptor's reply to `FETCH`: one page of its votes.
+/// An acceptor's reply to `FETCH_VOTES`: one page of its votes.
 pub(super) const VOTES: u8 = 0x44;
 pub(super) const HIGHEST_VOTE_REPLY: u8 = 0x45;
 /// An acceptor's identity, sent to a learner.
@@ -86,9 +86,9 @@ pub(super) const FETCH_ENTRIES: u8 = 0x47;
 /// The reply to `FETCH_ENTRIES`: delivered slots.
 pub(super) const ENTRIES: u8 = 0x48;
 /// A hash of the sender's state, for the receiving learner to compare with its own.
-pub(super) const CHECKPOINT: u8 = 0x49;
+pub(super) const STATE_HASH: u8 = 0x49;
 /// Read requests that a gateway forwards to a learner.
-pub(super) const QUESTIONS: u8 = 0x4a;
+pub(super) const FORWARDED_READS: u8 = 0x4a;
 /// The leader announces a chosen value.
 pub(super) const CHOSEN: u8 = 0x4b;
 /// Asks a learner to reply with `STORED` once it has a given slot on disk.
@@ -112,15 +112,15 @@ pub(super) const ABANDONED: u8 = 0x53;
 /// The sender announces that it is the leader.
 pub(super) const LEADING: u8 = 0x54;
 /// A learner's replies to forwarded read requests.
-pub(super) const PAGES: u8 = 0x55;
+pub(super) const READ_REPLIES: u8 = 0x55;
 
 /// The upper four bits of the kind of every relay message. With these, a node reaches the leader
 /// through a third node.
 pub(super) const RELAY: u8 = 0x60;
 /// The sender cannot reach a leader, and looks for a node that can relay its messages.
-pub(super) const SEEK: u8 = 0x61;
-/// The reply to `SEEK`: the sender can relay messages to the leader.
-pub(super) const OFFER: u8 = 0x62;
+pub(super) const SEEK_RELAY: u8 = 0x61;
+/// The reply to `SEEK_RELAY`: the sender can relay messages to the leader.
+pub(super) const OFFER_RELAY: u8 = 0x62;
 /// Asks the leader to send all messages for a given node through a third node, the relay.
 pub(super) const ROUTE: u8 = 0x63;
 /// Wraps a frame that a relay must forward.

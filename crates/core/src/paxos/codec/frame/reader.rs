@@ -82,9 +82,9 @@ impl Reader {
     }
 
     /// Converts a list of replies to read requests, and takes the body of each from the payload.
-    fn take_pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
+    fn take_pages(&mut self, list: Vec<body::ReadReply>) -> Result<Vec<ReadPage>, WireError> {
         let mut pages = Vec::with_capacity(list.len());
-        for body::PageBody { number, length } in list {
+        for body::ReadReply { number, length } in list {
             let body = length.map(|length| take(&mut self.payload, length)).transpose()?;
             pages.push(ReadPage { number, body });
         }
@@ -97,7 +97,7 @@ impl Reader {
                 let body::NonceRequest { nonce } = self.decode_body()?;
                 ToAcceptor::Identify { nonce }
             }
-            kind::BEGUN => {
+            kind::EPOCH_BEGUN => {
                 let body::EpochBody { epoch } = self.decode_body()?;
                 ToAcceptor::Begun { epoch: required(epoch, "epoch")? }
             }
@@ -122,11 +122,11 @@ impl Reader {
                     batch: self.take_batch(),
                 }
             }
-            kind::HIGHEST_VOTE => {
+            kind::HIGHEST_VOTE_REQUEST => {
                 let body::NonceRequest { nonce } = self.decode_body()?;
                 ToAcceptor::HighestVote { nonce }
             }
-            kind::FETCH => {
+            kind::FETCH_VOTES => {
                 let body::Fetch { from_slot } = self.decode_body()?;
                 ToAcceptor::Fetch { from_slot: Slot::new(from_slot) }
             }
@@ -139,7 +139,7 @@ impl Reader {
                     format: FormatVersion::new(format),
                 }
             }
-            kind::REMEMBERED => {
+            kind::REPLY_REMINDER => {
                 let body::Remembered { ballot, slot } = self.decode_body()?;
                 ToAcceptor::Remembered {
                     ballot: required(ballot, "ballot")?,
@@ -153,8 +153,8 @@ impl Reader {
     pub(super) fn decode_for_relay(&mut self) -> Result<ToRelay, WireError> {
         let body = self.decode_body::<body::Relay>();
         Ok(match self.kind {
-            kind::SEEK => body.map(|_| ToRelay::Seek)?,
-            kind::OFFER => ToRelay::Offer { leader: node(body?.to)? },
+            kind::SEEK_RELAY => body.map(|_| ToRelay::Seek)?,
+            kind::OFFER_RELAY => ToRelay::Offer { leader: node(body?.to)? },
             kind::ROUTE => {
                 let body = body?;
                 ToRelay::Route { node: node(body.node)?, leader: node(body.to)? }
@@ -268,8 +268,8 @@ impl Reader {
                 self.decode_body::<()>()?;
                 ToProposer::AskEpoch
             }
-            kind::JOINS => self.decode_body::<()>().map(|()| ToProposer::Joins)?,
-            kind::SPACE => ToProposer::Space(self.decode_body::<SpaceBody>()?.into()),
+            kind::LEARNER_WAITS_TO_JOIN => self.decode_body::<()>().map(|()| ToProposer::Joins)?,
+            kind::DISK_SPACE => ToProposer::Space(self.decode_body::<SpaceBody>()?.into()),
             kind::PROPOSER_EPOCH => ToProposer::Epoch(self.decode_optional_epoch()?),
             other => return Err(WireError::Kind(other)),
         })
@@ -357,7 +357,7 @@ impl Reader {
                     delivered_slot: Slot::new(delivered_slot),
                 }
             }
-            kind::CHECKPOINT => {
+            kind::STATE_HASH => {
                 let body::Checkpoint { learner, index, hash, requests } = self.decode_body()?;
                 ToLearner::Checkpoint {
                     learner: LearnerId(node(learner)?),
@@ -366,7 +366,7 @@ impl Reader {
                     hash: required_u128(hash, "hash")?,
                 }
             }
-            kind::QUESTIONS => {
+            kind::FORWARDED_READS => {
                 let body::Questions { gateway, questions } = self.decode_body()?;
                 ToLearner::Questions {
                     gateway: node(gateway)?,
@@ -413,7 +413,7 @@ impl Reader {
             kind::LEADING => {
                 ToGateway::Leading { ballot: self.decode_body::<body::Leader>()?.ballot()? }
             }
-            kind::PAGES => {
+            kind::READ_REPLIES => {
                 let body::Pages { learner, pages } = self.decode_body()?;
                 ToGateway::Pages {
                     learner: LearnerId(node(learner)?),

@@ -26,6 +26,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Encodes the message in `envelope`, and returns the frame.
     pub(super) fn write(self) -> Bytes {
         match &self.envelope.message {
             Message::Acceptor(message) => self.encode_for_acceptor(message),
@@ -77,7 +78,7 @@ impl Writer<'_> {
                 self.encode(kind::IDENTIFY, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Begun { epoch } => {
-                self.encode(kind::BEGUN, &body::EpochBody { epoch: Some(epoch.into()) })
+                self.encode(kind::EPOCH_BEGUN, &body::EpochBody { epoch: Some(epoch.into()) })
             }
             ToAcceptor::Form { epoch } => {
                 self.encode(kind::FORM, &body::EpochBody { epoch: Some(epoch.into()) })
@@ -96,10 +97,10 @@ impl Writer<'_> {
                 self.encode_with_payload(kind::ACCEPT, &body, [batch.bytes()])
             }
             ToAcceptor::HighestVote { nonce } => {
-                self.encode(kind::HIGHEST_VOTE, &body::NonceRequest { nonce: *nonce })
+                self.encode(kind::HIGHEST_VOTE_REQUEST, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Fetch { from_slot } => {
-                self.encode(kind::FETCH, &body::Fetch { from_slot: from_slot.get() })
+                self.encode(kind::FETCH_VOTES, &body::Fetch { from_slot: from_slot.get() })
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
                 let body = body::Durable {
@@ -112,7 +113,7 @@ impl Writer<'_> {
             }
             ToAcceptor::Remembered { ballot, slot } => {
                 let body = body::Remembered { ballot: Some(ballot.into()), slot: slot.get() };
-                self.encode(kind::REMEMBERED, &body)
+                self.encode(kind::REPLY_REMINDER, &body)
             }
         }
     }
@@ -120,8 +121,8 @@ impl Writer<'_> {
     fn encode_for_relay(self, message: &ToRelay) -> Bytes {
         let to = |node| body::Relay { to: node_number(node), ..body::Relay::default() };
         match *message {
-            ToRelay::Seek => self.encode(kind::SEEK, &body::Relay::default()),
-            ToRelay::Offer { leader } => self.encode(kind::OFFER, &to(leader)),
+            ToRelay::Seek => self.encode(kind::SEEK_RELAY, &body::Relay::default()),
+            ToRelay::Offer { leader } => self.encode(kind::OFFER_RELAY, &to(leader)),
             ToRelay::Route { node, leader } => {
                 self.encode(kind::ROUTE, &body::Relay { node: node_number(node), ..to(leader) })
             }
@@ -236,8 +237,8 @@ impl Writer<'_> {
                 let body = body::Stored { learner: node_number(learner.node()), nonce: *nonce };
                 self.encode(kind::STORED, &body)
             }
-            ToProposer::Space(space) => self.encode(kind::SPACE, &SpaceBody::from(*space)),
-            ToProposer::Joins => self.encode(kind::JOINS, &()),
+            ToProposer::Space(space) => self.encode(kind::DISK_SPACE, &SpaceBody::from(*space)),
+            ToProposer::Joins => self.encode(kind::LEARNER_WAITS_TO_JOIN, &()),
             ToProposer::AskEpoch => self.encode(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
                 let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };
@@ -319,7 +320,7 @@ impl Writer<'_> {
                     hash: Some((*hash).into()),
                     requests: *requests,
                 };
-                self.encode(kind::CHECKPOINT, &body)
+                self.encode(kind::STATE_HASH, &body)
             }
             ToLearner::AwaitStored { nonce, slot, leaving } => {
                 let body = body::AwaitStored::of(*nonce, *slot, leaving);
@@ -336,7 +337,7 @@ impl Writer<'_> {
                     gateway: node_number(*gateway),
                     questions: questions.iter().map(Into::into).collect(),
                 };
-                self.encode(kind::QUESTIONS, &body)
+                self.encode(kind::FORWARDED_READS, &body)
             }
         }
     }
@@ -367,7 +368,7 @@ impl Writer<'_> {
                     pages: pages.iter().map(Into::into).collect(),
                 };
                 self.encode_with_payload(
-                    kind::PAGES,
+                    kind::READ_REPLIES,
                     &body,
                     pages.iter().filter_map(|it| it.body.as_ref()),
                 )

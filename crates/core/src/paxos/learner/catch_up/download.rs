@@ -140,7 +140,7 @@ impl SnapshotDownload {
     /// Drops the download if `reply` reports another total length for the same snapshot. The
     /// transfer includes the sender's files of old values. A new length means that the sender has
     /// deleted some of them, so the offsets no longer match.
-    pub(super) fn drop_if_resized(
+    pub(super) fn drop_if_length_changed(
         &mut self,
         context: &Context,
         reply: &SnapshotReply,

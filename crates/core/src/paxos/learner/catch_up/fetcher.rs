@@ -16,7 +16,7 @@ use crate::types::{Epoch, Instant, LearnerId, Slot};
 #[derive(Debug)]
 pub(crate) struct Fetcher<'a> {
     /// Decides which node to ask for the missing slots, and when.
-    plan: &'a mut CatchUp,
+    catch_up: &'a mut CatchUp,
     /// The snapshot that is being downloaded from another learner, if any.
     download: &'a mut SnapshotDownload,
     /// The learner's configuration, the other nodes, and the state of its disk.
@@ -27,12 +27,12 @@ pub(crate) struct Fetcher<'a> {
 
 impl<'a> Fetcher<'a> {
     pub(crate) const fn new(
-        plan: &'a mut CatchUp,
+        catch_up: &'a mut CatchUp,
         download: &'a mut SnapshotDownload,
         context: &'a Context,
         delivered: Slot,
     ) -> Self {
-        Self { plan, download, context, delivered }
+        Self { catch_up, download, context, delivered }
     }
 
     /// Sends the requests that are due. Call this only while slots are missing. `has_next_value`
@@ -45,22 +45,26 @@ impl<'a> Fetcher<'a> {
         out: &mut Vec<Effect>,
     ) {
         assert!(
-            self.plan.highest_known_slot() > self.delivered,
+            self.catch_up.highest_known_slot() > self.delivered,
             "a learner fetches only what it is missing"
         );
-        if let Some(learner) = self.plan.learner_after_pause(now) {
+        if let Some(learner) = self.catch_up.learner_to_ask_if_pause_ended(now) {
             self.request_entries(now, learner, out);
         }
         // If only the votes for the next slot are missing, and the leader is still waiting for them
         // too, do not fetch. Each acceptor would only send a value that this learner already has.
         let awaits_only_votes = has_next_value
-            && self.plan.is_unchosen(self.delivered.next())
+            && self.catch_up.is_unchosen(self.delivered.next())
             && !planted(Bug::FetchOwnValue);
-        if self.plan.poll_fetch_due(now, self.delivered, awaits_only_votes, self.context.settings())
-        {
+        if self.catch_up.poll_fetch_due(
+            now,
+            self.delivered,
+            awaits_only_votes,
+            self.context.settings(),
+        ) {
             self.request_from_next_source(now, epoch, out);
         }
-        if self.plan.poll_ask_leader_due(now, self.delivered, self.context) {
+        if self.catch_up.poll_ask_leader_due(now, self.delivered, self.context) {
             self.ask_leader_to_decide_slots(out);
         }
     }
@@ -73,7 +77,7 @@ impl<'a> Fetcher<'a> {
         epoch: &Epoch,
         out: &mut Vec<Effect>,
     ) {
-        match self.plan.source_after_votes(now, self.context) {
+        match self.catch_up.source_after_votes(now, self.context) {
             Some(source) => self.request_from(now, source, epoch, out),
             None => self.request_from_next_source(now, epoch, out),
         }
@@ -87,7 +91,7 @@ impl<'a> Fetcher<'a> {
         progress: &PageProgress,
         out: &mut Vec<Effect>,
     ) {
-        if self.plan.on_entries_delivered(now, progress, self.context) {
+        if self.catch_up.on_entries_delivered(now, progress, self.context) {
             self.request_entries(now, progress.from, out);
         }
     }
@@ -120,7 +124,7 @@ impl<'a> Fetcher<'a> {
         if self.download.is_complete() {
             return self.download.take_unpacked();
         }
-        self.plan.on_progress(now);
+        self.catch_up.on_progress(now);
         self.request_entries(now, from, out);
         None
     }
@@ -132,7 +136,7 @@ impl<'a> Fetcher<'a> {
         learner: LearnerId,
         out: &mut Vec<Effect>,
     ) {
-        self.plan.on_entries_request(now, self.context.settings().resend);
+        self.catch_up.on_entries_request(now, self.context.settings().resend);
         let from_slot = self.delivered.next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: Some(learner.node()) }));
         let part = self.download.note_request_for_next_part(learner);
@@ -150,7 +154,7 @@ impl<'a> Fetcher<'a> {
         out: &mut Vec<Effect>,
     ) -> bool {
         let source = self.download.active_sender(self.delivered);
-        self.download.drop_if_resized(self.context, reply, out);
+        self.download.drop_if_length_changed(self.context, reply, out);
         let begins = reply.part.offset == 0
             && match source {
                 // Do not switch away from a sender that is still responding.
@@ -170,7 +174,13 @@ impl<'a> Fetcher<'a> {
         let is_any_sender_ignored = learners
             .iter()
             .any(|other| self.download.is_ignoring_sender(now, self.context, *other));
-        self.plan.on_snapshot_offer(now, learner, learners, self.delivered, is_any_sender_ignored)
+        self.catch_up.on_snapshot_offer(
+            now,
+            learner,
+            learners,
+            self.delivered,
+            is_any_sender_ignored,
+        )
     }
 
     /// Requests the next part of the current snapshot download. If there is none, requests the
@@ -178,7 +188,9 @@ impl<'a> Fetcher<'a> {
     fn request_from_next_source(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
         if let Some(learner) = self.download.active_sender(self.delivered) {
             self.request_entries(now, learner, out);
-        } else if let Some(source) = self.plan.next_source(now, self.delivered, self.context) {
+        } else if let Some(source) =
+            self.catch_up.begin_fetch_attempt(now, self.delivered, self.context)
+        {
             self.request_from(now, source, epoch, out);
         }
     }
@@ -194,7 +206,7 @@ impl<'a> Fetcher<'a> {
         match source {
             SlotSource::Acceptors => self.request_votes(now, epoch, out),
             SlotSource::NextLearner => {
-                if let Some(learner) = self.plan.next_learner(&self.context.peers.learners) {
+                if let Some(learner) = self.catch_up.next_learner(&self.context.peers.learners) {
                     self.request_entries(now, learner, out);
                 }
             }
@@ -203,7 +215,7 @@ impl<'a> Fetcher<'a> {
 
     /// Asks all acceptors of `epoch` for their votes in the missing slots.
     fn request_votes(&mut self, now: Instant, epoch: &Epoch, out: &mut Vec<Effect>) {
-        self.plan.on_votes_request(now);
+        self.catch_up.on_votes_request(now);
         let from_slot = self.delivered.next();
         out.push(Effect::Event(Event::Fetches { slot: from_slot, peer: None }));
         for &acceptor in epoch.acceptors.keys() {
@@ -218,7 +230,7 @@ impl<'a> Fetcher<'a> {
         out.push(Effect::Event(Event::AsksFill { slot: from_slot }));
         for &proposer in &self.context.peers.proposers {
             let fill =
-                ToProposer::ResolveSlots { from_slot, through: self.plan.highest_known_slot() };
+                ToProposer::ResolveSlots { from_slot, through: self.catch_up.highest_known_slot() };
             out.push(Effect::Send(Outbound::Proposer(proposer, fill)));
         }
     }

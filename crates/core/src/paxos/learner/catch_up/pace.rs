@@ -31,8 +31,8 @@ pub(super) struct FetchThrottle {
     recent_write_bytes: usize,
     /// The number of new values from the leader since the learner fell behind. The acceptors keep
     /// them until it has caught up.
-    new_slots_during_lag: u64,
-    /// The total size of the values counted in `new_slots_during_lag`.
+    new_value_count_during_lag: u64,
+    /// The total size of the values counted in `new_value_count_during_lag`.
     new_bytes_during_lag: usize,
     /// Total length of all pauses so far.
     total_pause_time: Duration,
@@ -45,7 +45,7 @@ impl FetchThrottle {
             page_requested_at: now,
             previous_page_at: now,
             recent_write_bytes: 0,
-            new_slots_during_lag: 0,
+            new_value_count_during_lag: 0,
             new_bytes_during_lag: 0,
             total_pause_time: Duration::ZERO,
         }
@@ -64,7 +64,7 @@ impl FetchThrottle {
     pub(super) const fn on_new_value(&mut self, bytes: usize) {
         self.recent_write_bytes = self.recent_write_bytes.saturating_add(bytes);
         self.new_bytes_during_lag = self.new_bytes_during_lag.saturating_add(bytes);
-        self.new_slots_during_lag += 1;
+        self.new_value_count_during_lag += 1;
     }
 
     /// Returns how long to wait after `page` before requesting the next one.
@@ -93,8 +93,8 @@ impl FetchThrottle {
         // they have the same average size as the new ones.
         let held_bytes = u64::try_from(self.new_bytes_during_lag)
             .unwrap_or(u64::MAX)
-            .saturating_mul(slots_held_by_acceptors.max(self.new_slots_during_lag))
-            / self.new_slots_during_lag.max(1);
+            .saturating_mul(slots_held_by_acceptors.max(self.new_value_count_during_lag))
+            / self.new_value_count_during_lag.max(1);
         let held_bytes = usize::try_from(held_bytes).unwrap_or(usize::MAX);
         let free_bytes = settings.kept_bytes_max.saturating_sub(held_bytes);
         // Estimate when new writes will have filled the acceptors' journals. The learner must catch

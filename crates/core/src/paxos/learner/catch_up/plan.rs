@@ -53,13 +53,13 @@ pub(crate) struct CatchUp {
     /// hash.
     highest_known_index: Index,
     /// The highest ballot in any heartbeat.
-    leader: Option<Ballot>,
+    leader_ballot: Option<Ballot>,
     /// The last slot that was already chosen when a new leader's first heartbeat arrived. The
     /// previous leader may have died before it announced these slots, and the new one does not send
     /// them, so waiting for them is pointless. Reset to zero when a fetch is due.
     last_slot_of_previous_leader: Slot,
     /// The first unchosen slot, according to the leader's last heartbeat. Reset to `None` whenever
-    /// `next_source` picks the acceptors as the source to ask.
+    /// `begin_fetch_attempt` picks the acceptors as the source to ask.
     first_unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     next_slot_missing_since: Instant,
@@ -100,7 +100,7 @@ pub(crate) struct CatchUp {
 struct PageRequests {
     /// While the learner pauses between pages: when to request the next page, and from which
     /// learner. `None` outside a pause.
-    paused_until: Option<(Instant, LearnerId)>,
+    pause_end_and_next_learner: Option<(Instant, LearnerId)>,
     /// When the awaited page was first requested, from any source.
     first_requested_at: Option<Instant>,
     /// How long the previous page took, from its first request until it brought progress.
@@ -134,7 +134,7 @@ impl CatchUp {
         Self {
             highest_known_slot: Slot::ZERO,
             highest_known_index: Index::ZERO,
-            leader: None,
+            leader_ballot: None,
             last_slot_of_previous_leader: Slot::ZERO,
             first_unchosen: None,
             next_slot_missing_since: now,
@@ -161,11 +161,12 @@ impl CatchUp {
     /// Handles a leader's heartbeat, which says that all slots before `first_unchosen` are chosen.
     pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
         self.raise_highest_known_slot(first_unchosen.previous());
-        if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
+        if self.leader_ballot.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader)
+        {
             self.last_slot_of_previous_leader = first_unchosen.previous();
         }
-        if self.leader <= Some(ballot) {
-            self.leader = Some(ballot);
+        if self.leader_ballot <= Some(ballot) {
+            self.leader_ballot = Some(ballot);
             self.first_unchosen = Some(first_unchosen);
         }
     }
@@ -185,7 +186,7 @@ impl CatchUp {
     /// Returns when the next request may be due. Meaningful only while slots are missing.
     pub(crate) fn deadline(&self) -> Instant {
         let at = self.fetch_at.min(self.ask_leader_at);
-        self.page_requests.paused_until.map_or(at, |(next_page, _)| at.min(next_page))
+        self.page_requests.pause_end_and_next_learner.map_or(at, |(next_page, _)| at.min(next_page))
     }
 
     /// Starts the timers, because slots have just begun to be missing. The first request waits,
@@ -211,7 +212,7 @@ impl CatchUp {
         self.fetch_at = self.fetch_at.min(now + settings.gap.max(settings.resend));
         self.ask_leader_at = self.ask_leader_at.min(now + settings.fill_after);
         self.next_slot_missing_since = self.next_slot_missing_since.min(now);
-        if let Some((at, _)) = &mut self.page_requests.paused_until {
+        if let Some((at, _)) = &mut self.page_requests.pause_end_and_next_learner {
             *at = now.min(*at);
         }
     }
@@ -314,13 +315,16 @@ impl CatchUp {
     fn needs_slots_of_previous_leader(&self, delivered: Slot) -> bool {
         self.last_slot_of_previous_leader > delivered
             && self.page_requests.first_requested_at.is_none()
-            && self.page_requests.paused_until.is_none()
+            && self.page_requests.pause_end_and_next_learner.is_none()
     }
 
     /// Returns the learner to ask for the next page of missing slots, if the pause between two
     /// pages has ended.
-    pub(super) fn learner_after_pause(&self, now: Instant) -> Option<LearnerId> {
-        self.page_requests.paused_until.filter(|(at, _)| now >= *at).map(|(_, learner)| learner)
+    pub(super) fn learner_to_ask_if_pause_ended(&self, now: Instant) -> Option<LearnerId> {
+        self.page_requests
+            .pause_end_and_next_learner
+            .filter(|(at, _)| now >= *at)
+            .map(|(_, learner)| learner)
     }
 
     /// Returns whether to fetch missing slots now, and schedules the next check. Also updates
@@ -389,7 +393,7 @@ impl CatchUp {
     ///
     /// Another learner is preferred if the acceptors have trimmed the slots, or if many are
     /// missing. A single learner's reply is enough, whereas votes must come from several acceptors.
-    pub(super) fn next_source(
+    pub(super) fn begin_fetch_attempt(
         &mut self,
         now: Instant,
         delivered: Slot,
@@ -428,7 +432,7 @@ impl CatchUp {
 
     /// Returns the source to ask for the next slots, after an acceptor has sent a page of votes.
     /// Call this only if the page brought progress and more pages follow. `None` means that
-    /// `next_source` decides as usual.
+    /// `begin_fetch_attempt` decides as usual.
     pub(super) fn source_after_votes(
         &mut self,
         now: Instant,
@@ -509,7 +513,7 @@ impl CatchUp {
         self.throttle.on_request(now);
         self.page_requests.has_asked_learner = true;
         self.page_requests.awaits_learner_reply = true;
-        self.page_requests.paused_until = None;
+        self.page_requests.pause_end_and_next_learner = None;
     }
 
     /// Handles a reply from a learner that can supply the slots through `slot`.
@@ -552,7 +556,7 @@ impl CatchUp {
         let page = self.measure_page(progress, context.disk.durable_slot);
         let pause = self.throttle.pause_after(page, now, settings);
         if !pause.is_zero() {
-            self.page_requests.paused_until = Some((now + pause, progress.from));
+            self.page_requests.pause_end_and_next_learner = Some((now + pause, progress.from));
             // Ask no other source during the pause, and do not count the pause as being stuck.
             self.fetch_at = now + pause + settings.resend;
             self.next_slot_missing_since = now + pause;

@@ -63,11 +63,11 @@ pub(super) struct LogEnd {
 }
 
 impl PageProgress {
-    /// Records the size of `reply`, and the current position of the state machine `log`. Call this
+    /// Records the size of `reply`, and the current position of `state_machine`. Call this
     /// before the entries of `reply` are applied.
-    pub(crate) fn before_applying(reply: &EntriesReply, log: &StateMachine) -> Self {
+    pub(crate) fn before_applying(reply: &EntriesReply, state_machine: &StateMachine) -> Self {
         let bytes = reply.entries.iter().map(|entry| entry.batch.len()).sum();
-        let end = LogEnd::of(log);
+        let end = LogEnd::of(state_machine);
         Self {
             from: reply.from,
             sender_last_slot: reply.sender_last_slot,
@@ -77,10 +77,10 @@ impl PageProgress {
         }
     }
 
-    /// Records how far the state machine `log` has advanced after the page was applied. Returns
+    /// Records how far `state_machine` has advanced after the page was applied. Returns
     /// whether any slot was delivered.
-    pub(crate) fn record_new_log_end(&mut self, log: &StateMachine) -> bool {
-        self.log_end_after = LogEnd::of(log);
+    pub(crate) fn record_new_log_end(&mut self, state_machine: &StateMachine) -> bool {
+        self.log_end_after = LogEnd::of(state_machine);
         self.log_end_after.slot != self.log_end_before.slot
     }
 
@@ -98,7 +98,7 @@ impl PageProgress {
 }
 
 impl LogEnd {
-    fn of(log: &StateMachine) -> Self {
-        Self { slot: log.slot(), index: log.index() }
+    fn of(state_machine: &StateMachine) -> Self {
+        Self { slot: state_machine.slot(), index: state_machine.index() }
     }
 }

@@ -62,7 +62,7 @@ const CATCH_UP_READ_TOKEN: ReadToken = ReadToken(u64::MAX);
 /// An acceptor's reply to the query for a linearizable read: the highest `slot` that it has voted
 /// in or trimmed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct HighestVote {
+pub(super) struct HighestVoteReply {
     pub(super) acceptor: AcceptorId,
     /// The number that identifies the query to which the acceptor replies.
     pub(super) nonce: u64,
@@ -207,10 +207,14 @@ impl Reads {
         Some(self.next_round_at().map_or(resend_at, |at| at.min(resend_at)))
     }
 
-    /// Emits [`Effect::Ready`] for each read whose awaited slot the state machine `log` has now
+    /// Emits [`Effect::Ready`] for each read whose awaited slot `state_machine` has now
     /// applied.
-    pub(super) fn release_ready_reads(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
-        let slot = log.slot();
+    pub(super) fn release_ready_reads(
+        &mut self,
+        state_machine: &StateMachine,
+        out: &mut Vec<Effect>,
+    ) {
+        let slot = state_machine.slot();
         let rest = self.awaiting_delivery.split_off(&slot.next());
         for token in std::mem::replace(&mut self.awaiting_delivery, rest).into_values().flatten() {
             if self.caught_up_at_slot.is_none() {
@@ -220,7 +224,7 @@ impl Reads {
                 self.forget(CATCH_UP_READ_TOKEN);
             }
             if token != CATCH_UP_READ_TOKEN {
-                out.push(Effect::Ready { token, index: log.index() });
+                out.push(Effect::Ready { token, index: state_machine.index() });
             }
         }
     }
@@ -232,7 +236,7 @@ impl Reads {
         now: Instant,
         context: &Context,
         membership: &Membership,
-        log: &StateMachine,
+        state_machine: &StateMachine,
         out: &mut Vec<Effect>,
     ) {
         if self.next_round_at().is_none_or(|at| now < at) {
@@ -241,7 +245,7 @@ impl Reads {
         if planted(Bug::ReadWithoutRound) {
             let tokens = std::mem::take(&mut self.awaiting_next_round);
             self.awaiting_delivery.insert(Slot::ZERO, tokens);
-            self.release_ready_reads(log, out);
+            self.release_ready_reads(state_machine, out);
             return;
         }
         self.nonce += 1;
@@ -260,11 +264,11 @@ impl Reads {
             replied_acceptors: Tally::default(),
             highest_voted_slot: Slot::ZERO,
             began_at: now,
-            delivered_at_start: log.slot(),
+            delivered_at_start: state_machine.slot(),
             resend_at: now + quorum.map_or(resend, |_| resend.min(LAST_QUORUM_REUSE_TIME)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
-        ask_highest_votes(membership, round.nonce, is_asked, out);
+        request_highest_votes(membership, round.nonce, is_asked, out);
         self.rounds.push_back(round);
     }
 
@@ -275,7 +279,7 @@ impl Reads {
         now: Instant,
         context: &Context,
         membership: &Membership,
-        log: &StateMachine,
+        state_machine: &StateMachine,
         out: &mut Vec<Effect>,
     ) {
         if self.rounds.iter().all(|round| round.read_tokens.is_empty()) {
@@ -287,9 +291,9 @@ impl Reads {
         if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
             round.resend_at = now + context.settings().resend;
             let is_silent = |acceptor| !round.replied_acceptors.contains(acceptor);
-            ask_highest_votes(membership, round.nonce, is_silent, out);
+            request_highest_votes(membership, round.nonce, is_silent, out);
         }
-        self.start_round(now, context, membership, log, out);
+        self.start_round(now, context, membership, state_machine, out);
     }
 
     /// Counts an acceptor's reply. If it completes a quorum, returns the slot that must be
@@ -299,8 +303,8 @@ impl Reads {
         now: Instant,
         context: &Context,
         membership: &Membership,
-        log: &StateMachine,
-        HighestVote { acceptor, nonce, slot }: HighestVote,
+        state_machine: &StateMachine,
+        HighestVoteReply { acceptor, nonce, slot }: HighestVoteReply,
         out: &mut Vec<Effect>,
     ) -> Option<Slot> {
         // Ignore a reply whose query has already finished: it may predate the reads that are
@@ -333,9 +337,9 @@ impl Reads {
         let ended = if planted(Bug::CountOlderRound) { self.rounds.len() } else { position + 1 };
         let waiting = self.awaiting_delivery.entry(until).or_default();
         self.rounds.drain(..ended).for_each(|round| waiting.extend(round.read_tokens));
-        self.release_ready_reads(log, out);
+        self.release_ready_reads(state_machine, out);
         self.last_quorum = Some((replied, now));
-        self.start_round(now, context, membership, log, out);
+        self.start_round(now, context, membership, state_machine, out);
         Some(highest_voted_slot)
     }
 
@@ -376,7 +380,7 @@ impl Reads {
 }
 
 /// Sends `HighestVote` with `nonce` to each acceptor for which `is_asked` returns `true`.
-fn ask_highest_votes(
+fn request_highest_votes(
     membership: &Membership,
     nonce: u64,
     is_asked: impl Fn(AcceptorId) -> bool,

@@ -31,15 +31,21 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Records the hash of the state machine `log`, if its position has passed a multiple of
+    /// Records the hash of `state_machine`, if its position has passed a multiple of
     /// `interval` since it was at `before`. So all learners record hashes at the same positions,
     /// wherever they started.
-    pub(super) fn take_if_due(&mut self, interval: u64, before: Index, log: &StateMachine) {
+    pub(super) fn take_if_due(
+        &mut self,
+        interval: u64,
+        before: Index,
+        state_machine: &StateMachine,
+    ) {
         let interval = interval.max(1);
-        if log.position().get() / interval == before.get() / interval {
+        if state_machine.position().get() / interval == before.get() / interval {
             return;
         }
-        self.own_hashes.insert(log.position(), (log.index(), log.hash()));
+        self.own_hashes
+            .insert(state_machine.position(), (state_machine.index(), state_machine.hash()));
         if self.own_hashes.len() > CHECKPOINTS_KEPT_MAX {
             self.own_hashes.pop_first();
         }

@@ -15,12 +15,12 @@ const RECENT_HASHES_MAX: usize = 4096;
 pub(super) struct RecentHashes(VecDeque<(Slot, u128)>);
 
 impl RecentHashes {
-    /// Remembers the hash of the state machine `log`, which has just advanced to a later slot.
-    pub(super) fn record_hash(&mut self, log: &StateMachine) {
+    /// Remembers the hash of `state_machine`, which has just advanced to a later slot.
+    pub(super) fn record_hash(&mut self, state_machine: &StateMachine) {
         if self.0.len() == RECENT_HASHES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back((log.slot(), audit_hash_of(log)));
+        self.0.push_back((state_machine.slot(), audit_hash_of(state_machine)));
     }
 
     /// Returns the hash after `slot`, if it is remembered.
@@ -33,6 +33,6 @@ impl RecentHashes {
 /// Returns the hash that learners exchange to compare their states. It combines the running hash of
 /// all writes with a checksum of the store's actual contents. The checksum reveals a store that was
 /// loaded wrongly from a file.
-pub(crate) fn audit_hash_of(log: &StateMachine) -> u128 {
-    log.hash() ^ u128::from(log.store().sum())
+pub(crate) fn audit_hash_of(state_machine: &StateMachine) -> u128 {
+    state_machine.hash() ^ u128::from(state_machine.store().sum())
 }

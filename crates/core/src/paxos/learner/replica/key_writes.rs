@@ -27,11 +27,12 @@ pub(crate) struct KeyWriteSizes {
 }
 
 impl KeyWriteSizes {
-    /// Starts counting after the last slot that the state machine `log` has applied. The contents
-    /// of earlier slots are unknown. So if `log` has ever applied a key-value request, its last
-    /// slot is assumed to contain one.
-    pub(super) fn new(log: &StateMachine) -> Self {
-        let last_key_request_slot = if log.has_requests() { log.slot() } else { Slot::ZERO };
+    /// Starts counting after the last slot that `state_machine` has applied. The contents
+    /// of earlier slots are unknown. So if `state_machine` has ever applied a key-value request,
+    /// its last slot is assumed to contain one.
+    pub(super) fn new(state_machine: &StateMachine) -> Self {
+        let last_key_request_slot =
+            if state_machine.has_requests() { state_machine.slot() } else { Slot::ZERO };
         Self { last_key_request_slot, milestone_slots: VecDeque::new(), bytes_since_milestone: 0 }
     }
 

@@ -30,7 +30,7 @@ use crate::types::{Epoch, FormatVersion, Index, Instant, LearnerId, Slot};
 #[derive(Debug)]
 pub(super) struct Replica {
     /// The state machine: the result of applying the log through the last delivered slot.
-    log: StateMachine,
+    state_machine: StateMachine,
     /// The state hash after each recent slot, which other learners request for comparison.
     recent_hashes: RecentHashes,
     /// The state hashes that learners compare before format version 8.
@@ -58,20 +58,20 @@ pub(super) enum Applied {
 }
 
 impl Replica {
-    pub(super) fn new(log: StateMachine) -> Self {
+    pub(super) fn new(state_machine: StateMachine) -> Self {
         Self {
             recent_hashes: RecentHashes::default(),
             checkpoints: Checkpoints::default(),
-            key_writes: KeyWriteSizes::new(&log),
+            key_writes: KeyWriteSizes::new(&state_machine),
             has_diverged: false,
-            log,
+            state_machine,
         }
     }
 
     /// Returns the state machine, which has applied the log through the last delivered slot.
     #[inline]
-    pub(super) const fn log(&self) -> &StateMachine {
-        &self.log
+    pub(super) const fn state_machine(&self) -> &StateMachine {
+        &self.state_machine
     }
 
     /// Returns the estimate of how many bytes of delivered slots contain key-value requests.
@@ -89,18 +89,19 @@ impl Replica {
     /// Whether the cluster's format version supports audits, in which learners request each other's
     /// state hashes. Audits replace the older comparison in `checkpoints`.
     pub(super) fn format_has_audits(&self) -> bool {
-        self.log.format() >= FormatVersion::REPAIRS
+        self.state_machine.format() >= FormatVersion::REPAIRS
     }
 
     /// Whether an entry for `slot` can be applied now, without repeating a slot or leaving a gap.
     pub(super) fn is_next_slot(&self, slot: Slot) -> bool {
-        slot == self.log.slot().next() || planted(Bug::TakeAnyEntry)
+        slot == self.state_machine.slot().next() || planted(Bug::TakeAnyEntry)
     }
 
     /// Returns the state hash after `slot`, for comparison with another learner. Returns `None` if
     /// the slot is too old or not delivered yet.
     pub(super) fn hash_after(&self, slot: Slot) -> Option<u128> {
-        let current = || (slot == self.log.slot()).then(|| audit_hash_of(&self.log));
+        let current =
+            || (slot == self.state_machine.slot()).then(|| audit_hash_of(&self.state_machine));
         self.recent_hashes.get(slot).or_else(current)
     }
 
@@ -116,27 +117,31 @@ impl Replica {
         notices: &mut Notices,
         out: &mut Vec<Effect>,
     ) -> Applied {
-        let log = &mut self.log;
-        let slot = log.slot().next();
-        let position_before = log.position();
-        let format_before = log.format();
+        let state_machine = &mut self.state_machine;
+        let slot = state_machine.slot().next();
+        let position_before = state_machine.position();
+        let format_before = state_machine.format();
         out.push(Effect::Event(Event::Learned { ballot, slot }));
-        let mut delivered = match log.deliver(slot, ballot, batch) {
+        let mut delivered = match state_machine.deliver(slot, ballot, batch) {
             Ok(delivered) => delivered,
             Err(error) => {
                 out.push(Effect::Unreadable(error));
                 return Applied::Unreadable;
             }
         };
-        assert!(log.position() >= position_before, "the position of the log only rises");
-        assert!(log.format() >= format_before, "the format version only rises");
-        if log.format() > format_before {
+        assert!(state_machine.position() >= position_before, "the position of the log only rises");
+        assert!(state_machine.format() >= format_before, "the format version only rises");
+        if state_machine.format() > format_before {
             // Report the new format version at once. The leader may be holding back requests until
             // a learner has reported it.
             report_timer.make_due_by(now);
         }
-        self.checkpoints.take_if_due(context.settings().checkpoint_indices, position_before, log);
-        self.recent_hashes.record_hash(log);
+        self.checkpoints.take_if_due(
+            context.settings().checkpoint_indices,
+            position_before,
+            state_machine,
+        );
+        self.recent_hashes.record_hash(state_machine);
         self.key_writes.record_slot(&delivered);
         for delivery in &mut delivered.deliveries {
             // Leave a large result out of the notice to the gateway, because every learner would
@@ -158,23 +163,23 @@ impl Replica {
     /// Frees some of the memory that compacted revisions of the keys still occupy. `steps` limits
     /// the work. The visible state does not change.
     pub(super) fn free_compacted_history(&mut self, steps: u64) {
-        self.log.free(steps);
+        self.state_machine.free(steps);
     }
 
     /// Takes the key-value store out of the state machine. The replica is unusable until
     /// [`Replica::replace_state_machine`].
     pub(super) fn take_store(&mut self) -> Store {
         self.key_writes.forget_last_request();
-        self.log.take_store()
+        self.state_machine.take_store()
     }
 
-    /// Replaces this learner's state machine with `log`, a state machine that was loaded from
-    /// another learner's snapshot. Also updates the state hashes that are kept for comparisons with
-    /// other learners.
-    pub(super) fn replace_state_machine(&mut self, log: StateMachine) {
-        self.recent_hashes.record_hash(&log);
+    /// Replaces this learner's state machine with `state_machine`, which was loaded
+    /// from another learner's snapshot. Also updates the state hashes that are kept for comparisons
+    /// with other learners.
+    pub(super) fn replace_state_machine(&mut self, state_machine: StateMachine) {
+        self.recent_hashes.record_hash(&state_machine);
         self.checkpoints.forget_own_hashes();
-        self.log = log;
+        self.state_machine = state_machine;
     }
 
     /// Marks the state as wrong. Returns `true` the first time, so that it is reported only once.
@@ -204,7 +209,7 @@ impl Replica {
         hash: u128,
         out: &mut Vec<Effect>,
     ) {
-        if position > self.log.position() {
+        if position > self.state_machine.position() {
             self.checkpoints.keep_hash_for_later(learner, position, hash);
         } else if let Some(index) = self.checkpoints.find_mismatch(position, hash)
             && !self.format_has_audits()

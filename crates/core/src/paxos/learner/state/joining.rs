@@ -61,7 +61,7 @@ impl Joining {
     }
 
     /// Keeps this learner from helping to form a new, empty cluster.
-    pub(crate) const fn only_join(&mut self) {
+    pub(crate) const fn forbid_forming_empty_cluster(&mut self) {
         self.must_not_form_empty_cluster = true;
     }
 
@@ -112,11 +112,11 @@ impl Joining {
     /// if it has caught up.
     pub(crate) fn flush(&self, common: &mut CommonState, now: Instant) {
         common.report_caught_up();
-        let log = self.replica().map(Replica::log);
-        if let Some(log) = log {
-            common.on_keys_changed(now, log.store());
+        let state_machine = self.replica().map(Replica::state_machine);
+        if let Some(state_machine) = state_machine {
+            common.on_keys_changed(now, state_machine.store());
         }
-        common.context.disk.assert_invariants(log.map_or(Slot::ZERO, StateMachine::slot));
+        common.context.disk.assert_invariants(state_machine.map_or(Slot::ZERO, StateMachine::slot));
     }
 
     /// Does the periodic work that is due at `now`, such as asking the other nodes for the epoch.
@@ -127,7 +127,7 @@ impl Joining {
             if let Some(replica) = self.replica() {
                 // Only record when the restored revisions were first seen, so that they begin to
                 // age. There is no leader yet to propose a compaction to.
-                history.tick(now, context, replica.log().store(), None, ticks, out);
+                history.tick(now, context, replica.state_machine().store(), None, ticks, out);
             }
             repair.tick(now, context, catch_up.has_no_source_for_slots(), out);
         }
@@ -153,7 +153,7 @@ impl Joining {
         // Without a restored backup, there is no state to apply the slots to. The learner fetches
         // them after it has joined.
         let Some(Backup { replica, .. }) = self.backup.as_deref_mut() else { return };
-        let mut progress = PageProgress::before_applying(&reply, replica.log());
+        let mut progress = PageProgress::before_applying(&reply, replica.state_machine());
         let mut notices = Notices::default();
         for Accepted { slot, ballot, batch } in reply.entries {
             if !replica.is_next_slot(slot) {
@@ -170,7 +170,7 @@ impl Joining {
                 Applied::Unreadable => return,
             }
         }
-        if !progress.record_new_log_end(replica.log()) {
+        if !progress.record_new_log_end(replica.state_machine()) {
             common.catch_up.on_page_without_progress(now, &progress);
             return;
         }
@@ -178,7 +178,7 @@ impl Joining {
             notices.send_unless_faulty(common.context.me(), replica.has_diverged(), out);
         }
         replica.compare_and_send_checkpoints(&common.context, out);
-        common.fetcher(replica.log().slot()).continue_after_entries(now, &progress, out);
+        common.fetcher(replica.state_machine().slot()).continue_after_entries(now, &progress, out);
     }
 
     /// Handles an acceptor's report of its epoch. Returns the `Member` state once a quorum has

@@ -16,7 +16,7 @@ use crate::paxos::learner::audit::StateAudit;
 use crate::paxos::learner::catch_up::{EntriesReply, PageProgress, SnapshotReply, VotesReply};
 use crate::paxos::learner::context::Context;
 use crate::paxos::learner::notices::Notices;
-use crate::paxos::learner::reads::HighestVote;
+use crate::paxos::learner::reads::HighestVoteReply;
 use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::reports::{self, Reports};
 use crate::paxos::learner::tally::{Chosen, Votes};
@@ -45,7 +45,7 @@ pub(crate) struct Member {
     /// The votes and values of the slots that are not delivered yet.
     votes: Votes,
     /// The highest ballot in any vote, chosen value or heartbeat.
-    leader: Option<Ballot>,
+    leader_ballot: Option<Ballot>,
     /// The highest vote that was seen from each acceptor in this epoch. The learner reports it back
     /// to that acceptor, which thus notices if it has restarted from an old copy of its directory.
     acceptor_high_water_marks: HighWaterMarks,
@@ -67,7 +67,7 @@ impl Member {
             membership,
             replica,
             votes: Votes::default(),
-            leader: None,
+            leader_ballot: None,
             acceptor_high_water_marks: HighWaterMarks::default(),
             epoch_announcer: EpochAnnouncer::default(),
             reports: Reports::new(),
@@ -95,13 +95,13 @@ impl Member {
 
     /// Returns the state machine, which has applied the log through the last delivered slot.
     #[inline]
-    pub(super) const fn log(&self) -> &StateMachine {
-        self.replica.log()
+    pub(super) const fn state_machine(&self) -> &StateMachine {
+        self.replica.state_machine()
     }
 
     /// Returns the highest ballot in any vote, chosen value or heartbeat.
-    pub(crate) const fn leader(&self) -> Option<Ballot> {
-        self.leader
+    pub(crate) const fn leader_ballot(&self) -> Option<Ballot> {
+        self.leader_ballot
     }
 
     /// Returns the transfers of snapshots to other learners.
@@ -149,8 +149,9 @@ impl Member {
         // The responder can only count votes of the current epoch. So the learner must already have
         // delivered the slot that ended the previous epoch, which is called the seal.
         let is_past_seal = self.delivered_slot() >= self.membership.epoch().seal();
-        (is_past_seal && self.log().store().has_leases() && !self.is_faulty())
-            .then(|| RenewalResponder::new(context, &self.membership, &self.votes, self.log()))
+        (is_past_seal && self.state_machine().store().has_leases() && !self.is_faulty()).then(
+            || RenewalResponder::new(context, &self.membership, &self.votes, self.state_machine()),
+        )
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -159,7 +160,7 @@ impl Member {
 
     /// Returns the last delivered slot.
     fn delivered_slot(&self) -> Slot {
-        self.log().slot()
+        self.state_machine().slot()
     }
 
     /// Whether `slot` is among the next `window_slots` slots, for which the learner keeps votes and
@@ -174,7 +175,7 @@ impl Member {
     /// leases, and compactions. Returns `None` if the learner is far behind, because its commands
     /// would refer to an old state.
     fn leader_for_commands(&self, common: &CommonState) -> Option<ProposerId> {
-        self.leader.filter(|_| !self.is_far_behind(common)).map(|ballot| ballot.proposer)
+        self.leader_ballot.filter(|_| !self.is_far_behind(common)).map(|ballot| ballot.proposer)
     }
 }
 
@@ -207,7 +208,7 @@ impl Member {
                 common.catch_up.on_heartbeat(ballot, first_unchosen);
             }
             ToLearner::HighestVote { acceptor, nonce, slot } => {
-                self.on_highest_vote(common, now, HighestVote { acceptor, nonce, slot }, out);
+                self.on_highest_vote(common, now, HighestVoteReply { acceptor, nonce, slot }, out);
             }
             ToLearner::Votes { acceptor, votes, next_slot, trimmed_slot, .. } => {
                 let reply = VotesReply { acceptor, votes, next_slot, trimmed_slot };
@@ -252,7 +253,8 @@ impl Member {
         let acceptor = AcceptorId(node);
         if self.membership.epoch().acceptors.contains_key(&acceptor) {
             out.extend(self.acceptor_high_water_marks.reminder_for(acceptor).map(Effect::Send));
-            let report = reports::durable_report(context, self.log(), self.safe_slot(context));
+            let report =
+                reports::durable_report(context, self.state_machine(), self.safe_slot(context));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, report)));
             // The acceptor's votes may have been lost as well.
             let fetch = ToAcceptor::Fetch { from_slot: self.delivered_slot().next() };
@@ -260,7 +262,7 @@ impl Member {
         }
         let proposer = ProposerId(node);
         if context.peers.proposers.contains(&proposer) {
-            let report = reports::delivered_report(context, self.log());
+            let report = reports::delivered_report(context, self.state_machine());
             out.push(Effect::Send(Outbound::Proposer(proposer, report)));
         }
     }
@@ -274,16 +276,16 @@ impl Member {
     #[inline]
     pub(crate) fn flush(&mut self, common: &mut CommonState, now: Instant, out: &mut Vec<Effect>) {
         self.deliver_chosen(common, now, out);
-        let log = self.replica.log();
-        common.catch_up.fetch_now_if_leader_changed(now, log.slot());
-        common.download.drop_if_already_delivered(&common.context, log.slot(), out);
+        let state_machine = self.replica.state_machine();
+        common.catch_up.fetch_now_if_leader_changed(now, state_machine.slot());
+        common.download.drop_if_already_delivered(&common.context, state_machine.slot(), out);
         self.audit.send_requested_hashes(&self.replica, out);
         common.report_caught_up();
-        common.reads.start_round(now, &common.context, &self.membership, log, out);
-        common.on_keys_changed(now, log.store());
+        common.reads.start_round(now, &common.context, &self.membership, state_machine, out);
+        common.on_keys_changed(now, state_machine.store());
 
         let disk = &common.context.disk;
-        disk.assert_invariants(log.slot());
+        disk.assert_invariants(state_machine.slot());
         assert!(
             self.reports.last_reported_durable() <= disk.durable_slot,
             "only durable slots are reported"
@@ -297,10 +299,11 @@ impl Member {
             self.run_reports_audit_and_repairs(common, now, out);
         }
         common.history.free_memory_if_due(now, &mut self.replica);
-        common.reads.tick(now, &common.context, &self.membership, self.log(), out);
+        common.reads.tick(now, &common.context, &self.membership, self.state_machine(), out);
         if self.is_lagging(common) {
             let next = self.delivered_slot().next();
-            let has_value = self.leader.is_some_and(|ballot| self.votes.has_value(next, ballot));
+            let has_value =
+                self.leader_ballot.is_some_and(|ballot| self.votes.has_value(next, ballot));
             common.fetcher(self.delivered_slot()).tick(
                 now,
                 self.membership.epoch(),
@@ -310,7 +313,13 @@ impl Member {
         }
         if common.ticks.is_due(now) {
             let leader = self.leader_for_commands(common);
-            common.ticks.propose_tick_to(now, common.context.me(), leader, self.log().store(), out);
+            common.ticks.propose_tick_to(
+                now,
+                common.context.me(),
+                leader,
+                self.state_machine().store(),
+                out,
+            );
         }
     }
 
@@ -339,13 +348,20 @@ impl Member {
         let CommonState { context, catch_up, repair, ticks, history, .. } = common;
         if self.audit.is_due(now) && self.replica.format_has_audits() {
             let epoch = self.membership.epoch();
-            self.audit.start_next_round(now, context, epoch, self.replica.log(), repair, out);
+            self.audit.start_next_round(
+                now,
+                context,
+                epoch,
+                self.replica.state_machine(),
+                repair,
+                out,
+            );
             // Repeat the progress reports now, so that they share a network write with the requests
             // for state hashes.
             self.reports.force_next_report();
         }
         self.send_progress_reports(context, out);
-        history.tick(now, context, self.log().store(), leader, ticks, out);
+        history.tick(now, context, self.state_machine().store(), leader, ticks, out);
         repair.tick(now, context, catch_up.has_no_source_for_slots(), out);
         self.uploads.expire_offers(now, context.settings());
     }
@@ -429,7 +445,13 @@ impl Member {
     ) {
         if self.enter_epoch_if_later(common, epoch, out) {
             // The waiting reads must start over with the new acceptors.
-            common.reads.start_round(now, &common.context, &self.membership, self.log(), out);
+            common.reads.start_round(
+                now,
+                &common.context,
+                &self.membership,
+                self.state_machine(),
+                out,
+            );
             common.report_timer.make_due_by(now);
         }
     }
@@ -505,7 +527,7 @@ impl Member {
 
     /// Takes `ballot` as the leader's ballot, unless a higher one is known.
     fn observe_leader_ballot(&mut self, ballot: Ballot) {
-        self.leader = self.leader.max(Some(ballot));
+        self.leader_ballot = self.leader_ballot.max(Some(ballot));
     }
 
     /// Delivers the chosen slots in order, up to the first slot that is not known to be chosen.
@@ -523,7 +545,7 @@ impl Member {
         }
         notices.send_unless_faulty(common.context.me(), self.is_faulty(), out);
         common.catch_up.on_delivered_from_votes(now);
-        common.reads.release_ready_reads(self.log(), out);
+        common.reads.release_ready_reads(self.state_machine(), out);
         self.replica.compare_and_send_checkpoints(&common.context, out);
     }
 
@@ -579,11 +601,12 @@ impl Member {
         &self,
         common: &mut CommonState,
         now: Instant,
-        reply: HighestVote,
+        reply: HighestVoteReply,
         out: &mut Vec<Effect>,
     ) {
         let CommonState { context, reads, catch_up, .. } = common;
-        let awaited = reads.on_highest_vote(now, context, &self.membership, self.log(), reply, out);
+        let awaited =
+            reads.on_highest_vote(now, context, &self.membership, self.state_machine(), reply, out);
         if let Some(slot) = awaited {
             // The reads now wait for this slot, so fetch it if it does not arrive by itself.
             catch_up.raise_highest_known_slot(slot);
@@ -640,7 +663,7 @@ impl Member {
             // The disk has no space for these slots. They are fetched again once it has space.
             return;
         }
-        let mut progress = PageProgress::before_applying(&reply, self.log());
+        let mut progress = PageProgress::before_applying(&reply, self.state_machine());
         let mut notices = Notices::default();
         for Accepted { slot, ballot, batch } in reply.entries {
             let chosen = Chosen { ballot, batch };
@@ -650,7 +673,7 @@ impl Member {
                 return;
             }
         }
-        if !progress.record_new_log_end(self.log()) {
+        if !progress.record_new_log_end(self.state_machine()) {
             common.catch_up.on_page_without_progress(now, &progress);
             return;
         }
@@ -660,7 +683,7 @@ impl Member {
         // The sender still has the missing slots, so no snapshot is needed.
         common.download.abandon(out);
         self.votes.forget_through(self.delivered_slot());
-        common.reads.release_ready_reads(self.log(), out);
+        common.reads.release_ready_reads(self.state_machine(), out);
         self.replica.compare_and_send_checkpoints(&common.context, out);
         common.fetcher(self.delivered_slot()).continue_after_entries(now, &progress, out);
     }
@@ -692,16 +715,16 @@ impl Member {
         common: &mut CommonState,
         now: Instant,
         from: LearnerId,
-        Unpacked { epoch, log, start }: Unpacked,
+        Unpacked { epoch, state_machine, start }: Unpacked,
         out: &mut Vec<Effect>,
     ) {
         // The snapshot may be from a later epoch. This learner will now never deliver the slot that
         // began that epoch, so enter it here.
         self.enter_epoch_if_later(common, epoch, out);
-        let slot = log.slot();
+        let slot = state_machine.slot();
         out.push(Effect::Event(Event::Restores { slot, learner: from }));
-        out.push(Effect::Restore(Box::new(log.snapshot())));
-        self.replica.replace_state_machine(log);
+        out.push(Effect::Restore(Box::new(state_machine.snapshot())));
+        self.replica.replace_state_machine(state_machine);
         // The installed snapshot does not continue the slots on disk: the slots in between are
         // missing. So treat the old slots as deleted, even while their files still exist.
         common.context.disk.on_deleted(slot, start.deleted_index());
@@ -710,7 +733,7 @@ impl Member {
         }
         self.votes.forget_through(slot);
         common.catch_up.on_progress(now);
-        common.reads.release_ready_reads(self.log(), out);
+        common.reads.release_ready_reads(self.state_machine(), out);
         if self.is_lagging(common) {
             common.fetcher(slot).request_entries(now, from, out);
         }
@@ -732,7 +755,14 @@ impl Member {
     fn send_progress_reports(&mut self, context: &Context, out: &mut Vec<Effect>) {
         let safe_slot = self.safe_slot(context);
         let epoch = self.membership.epoch();
-        self.reports.send(context, epoch, self.replica.log(), safe_slot, self.leader, out);
+        self.reports.send(
+            context,
+            epoch,
+            self.replica.state_machine(),
+            safe_slot,
+            self.leader_ballot,
+            out,
+        );
     }
 
     /// Replies to the leaders that are waiting for a slot which is now durable.

@@ -40,8 +40,8 @@ pub(super) enum State {
 impl State {
     /// Returns the state in which a learner starts, given what it has `kept` on disk.
     pub(super) fn new(kept: Option<(Epoch, StateMachine)>) -> Self {
-        let Some((epoch, log)) = kept else { return Self::Joining(Joining::default()) };
-        let replica = Replica::new(log);
+        let Some((epoch, state_machine)) = kept else { return Self::Joining(Joining::default()) };
+        let replica = Replica::new(state_machine);
         if !epoch.has_members() {
             // This learner was restored from a backup. Its epoch has no members, because the new
             // cluster is not formed yet.
@@ -68,22 +68,22 @@ impl State {
 
     /// Returns the state machine, or `None` while the learner is joining without a backup.
     #[inline]
-    pub(super) fn log(&self) -> Option<&StateMachine> {
+    pub(super) fn state_machine(&self) -> Option<&StateMachine> {
         match self {
-            Self::Member(member) => Some(member.log()),
-            Self::Joining(joining) => joining.replica().map(Replica::log),
+            Self::Member(member) => Some(member.state_machine()),
+            Self::Joining(joining) => joining.replica().map(Replica::state_machine),
         }
     }
 
     /// Returns the last delivered slot, or zero if the learner has no state machine yet.
     #[inline]
     pub(super) fn delivered_slot(&self) -> Slot {
-        self.log().map_or(Slot::ZERO, StateMachine::slot)
+        self.state_machine().map_or(Slot::ZERO, StateMachine::slot)
     }
 
     /// Returns the index of the last delivered value in the list, or zero without a state machine.
     pub(super) fn delivered_index(&self) -> Index {
-        self.log().map_or(Index::ZERO, StateMachine::index)
+        self.state_machine().map_or(Index::ZERO, StateMachine::index)
     }
 
     /// Whether the state machine may be wrong, so that the learner must not serve from it.

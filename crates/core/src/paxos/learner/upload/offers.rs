@@ -88,7 +88,7 @@ impl StateOffers {
             // The other learner is beginning its download, or beginning it again, so it gets a copy
             // of the newest state.
             Some(_) | None => {
-                let snapshot = replica.log().snapshot();
+                let snapshot = replica.state_machine().snapshot();
                 let slot = snapshot.slot();
                 let stage = StreamStage::New(Box::new((epoch.clone(), snapshot)));
                 StateOffer { slot, highest_requested_offset: 0, last_progress_at: now, stage }
@@ -186,10 +186,11 @@ impl StateOffers {
 
 /// Whether a learner that needs the slots from `from_slot` on should get the current state.
 fn should_offer_current_state(context: &Context, replica: &Replica, from_slot: Slot) -> bool {
-    let log = replica.log();
+    let state_machine = replica.state_machine();
     let deleted = context.disk.deleted_slot;
     let state_bytes =
-        usize::try_from(log.store().bytes() + log.store().history_bytes()).unwrap_or(usize::MAX);
+        usize::try_from(state_machine.store().bytes() + state_machine.store().history_bytes())
+            .unwrap_or(usize::MAX);
     // An empty learner is missing at least as much as the state contains.
     let least_missing_bytes = if from_slot == Slot::ZERO.next() { state_bytes } else { 0 };
     let missing_bytes = replica.key_writes().bytes_from(from_slot).max(least_missing_bytes);
@@ -202,9 +203,9 @@ fn should_offer_current_state(context: &Context, replica: &Replica, from_slot: S
     // only while the list of values is empty (`index` is zero). Otherwise the slots may contain
     // values that a third learner has deleted, and the receiver must prefer the slots to that
     // learner's snapshot.
-    (from_slot <= deleted || is_cheaper && log.index() == Index::ZERO)
+    (from_slot <= deleted || is_cheaper && state_machine.index() == Index::ZERO)
         && replica.key_writes().has_request_after(deleted)
         && context.state_part_bytes_max.is_some()
-        && log.format() >= FormatVersion::VOLUMES
+        && state_machine.format() >= FormatVersion::VOLUMES
         && !planted(Bug::SendOldestSnapshot)
 }

@@ -139,7 +139,7 @@ fn a_transfer_brings_the_values_and_any_changed_byte_is_noticed() {
     let mut fixture = formed();
     let (transfer, mut store) = (check(&bytes).unwrap(), fixture.store.take().unwrap());
     let read = |offset, length| Ok(part_at(&bytes, offset, length));
-    fixture.log = store.unpack(&mut fixture.files, &transfer, &read).unwrap().log;
+    fixture.log = store.unpack(&mut fixture.files, &transfer, &read).unwrap().state_machine;
     assert!(store.next_chore(Retention::default(), 0).is_none(), "it would delete the volumes");
     fixture.store = store.restore(&mut fixture.files, &fixture.log.snapshot(), 5).ok();
     assert_eq!(fixture.restart_and_read(), (Index::FIRST, sender.store().deleted().index.get()));

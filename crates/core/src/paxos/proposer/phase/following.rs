@@ -28,7 +28,7 @@ impl Following {
     /// a leader is alive.
     pub(super) fn new(shared: &mut Shared, now: Instant) -> Self {
         let jitter = shared.random.jitter(shared.config.settings.timeout / 2);
-        let wait = match shared.live_leader(now) {
+        let wait = match shared.live_leader_ballot(now) {
             Some(_) => shared.election_timeout(now) + jitter,
             None => jitter,
         };
@@ -63,6 +63,7 @@ impl Following {
         Self { start_pre_vote_at: now + timeout + shared.random.jitter(timeout / 2) }
     }
 
+    /// Returns when `tick` must be called next.
     pub(super) const fn deadline(&self) -> Instant {
         self.start_pre_vote_at
     }
@@ -84,12 +85,12 @@ impl Following {
         }
         // Postpone the pre-vote if this process was stalled, because the leader's heartbeats may be
         // waiting unread in its sockets.
-        let has_stalled = shared.leadership.followed_leader().is_some()
+        let has_stalled = shared.leadership.followed_ballot().is_some()
             && shared.stalls.should_postpone_election(now, self.start_pre_vote_at);
         if has_stalled || !shared.may_lead() {
             self.start_pre_vote_at = now + shared.config.settings.timeout / 2;
             return None;
         }
-        Some(Transition::Ask)
+        Some(Transition::StartPreVote)
     }
 }

@@ -72,6 +72,7 @@ impl Formation {
         }
     }
 
+    /// Returns when `tick` must be called next.
     pub(super) const fn deadline(&self) -> Instant {
         self.next_round_at
     }
@@ -97,6 +98,7 @@ impl Formation {
         shared.leaderless_reject_reason(now, &acceptors, acceptors.len())
     }
 
+    /// Shortens the wait for the next round of queries, if it exceeds the new resend interval.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
         self.next_round_at = self.next_round_at.min(now + settings.resend);
     }

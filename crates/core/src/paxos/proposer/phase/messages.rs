@@ -89,16 +89,16 @@ impl Phase {
         self.update_shared_state(shared, now, from, &message, out);
         match (self, message) {
             // The sender has been replaced by the leader that this proposer follows.
-            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed_leader() => None,
+            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed_ballot() => None,
 
-            (Self::Following(_) | Self::Asking(_), Heartbeat { ballot }) => {
+            (Self::Following(_) | Self::PreVoting(_), Heartbeat { ballot }) => {
                 Some(Transition::FollowLeader(ballot))
             }
-            (Self::Following(_) | Self::Asking(_), Resign { .. }) => {
+            (Self::Following(_) | Self::PreVoting(_), Resign { .. }) => {
                 shared.may_lead().then_some(Transition::TakeOver)
             }
-            (Self::Asking(asking), LeaderAlive { acceptor, nonce, led, .. }) => {
-                asking.on_reply(shared, now, acceptor, nonce, led)
+            (Self::PreVoting(pre_voting), LeaderAlive { acceptor, nonce, led, .. }) => {
+                pre_voting.on_reply(shared, now, acceptor, nonce, led)
             }
 
             (
@@ -267,7 +267,7 @@ impl Phase {
         match self {
             Self::Forming(formation) => return formation.on_identity(shared, identity, out),
             Self::Leading(leading) => leading.on_identity(shared, &identity),
-            Self::Following(_) | Self::Asking(_) | Self::Preparing(_) | Self::Left => {}
+            Self::Following(_) | Self::PreVoting(_) | Self::Preparing(_) | Self::Left => {}
         }
         shared.reconcile_acceptor_identity(now, &identity, out).map(Transition::NextEpoch)
     }

@@ -11,24 +11,24 @@
 //! A handler is a method of its phase. It borrows the [`Shared`] state, appends its effects to
 //! `out`, and returns a [`Transition`] if the phase is over.
 
-mod asking;
 mod following;
 mod formation;
 mod leading;
 mod messages;
+mod pre_voting;
 mod preparing;
 mod promises;
 mod transition;
 
 use std::collections::BTreeSet;
 
-use self::asking::Asking;
 use self::following::Following;
 use self::formation::Formation;
 #[cfg(test)]
 pub(super) use self::leading::WAIT_FOR_LINKS_AFTER_ELECTION;
 pub use self::leading::{Calling, HandOverRefusal};
 pub(super) use self::leading::{Leading, Pipeline};
+use self::pre_voting::PreVoting;
 use self::preparing::Preparing;
 use self::transition::Transition;
 use super::shared::{Admission, Shared};
@@ -47,7 +47,7 @@ pub(super) enum Phase {
     /// Another proposer leads, or this proposer waits for its turn to start an election.
     Following(Following),
     /// The pre-vote: this proposer has asked the acceptors whether there is a leader.
-    Asking(Asking),
+    PreVoting(PreVoting),
     /// Phase 1 of Paxos.
     Preparing(Preparing),
     /// Phase 2 of Paxos.
@@ -84,7 +84,7 @@ impl Phase {
         match self {
             Self::Forming(formation) => Some(formation.deadline()),
             Self::Following(following) => Some(following.deadline()),
-            Self::Asking(asking) => Some(asking.deadline()),
+            Self::PreVoting(pre_voting) => Some(pre_voting.deadline()),
             Self::Preparing(preparing) => Some(preparing.deadline()),
             Self::Leading(leading) => Some(leading.deadline(shared)),
             Self::Left => None,
@@ -96,7 +96,7 @@ impl Phase {
         let transition = match self {
             Self::Forming(formation) => return formation.tick(shared, now, out),
             Self::Following(following) => following.tick(shared, now),
-            Self::Asking(asking) => asking.tick(shared, now, out),
+            Self::PreVoting(pre_voting) => pre_voting.tick(shared, now, out),
             Self::Preparing(preparing) => preparing.tick(shared, now, out),
             Self::Leading(leading) => leading.tick(shared, now, out),
             Self::Left => None,
@@ -137,7 +137,7 @@ impl Phase {
             Self::Forming(_) => Formation::on_link_up(shared, LearnerId(node), out),
             Self::Preparing(preparing) => preparing.request_next_page(acceptor, out),
             Self::Leading(leading) => leading.on_link_up(shared, node, out),
-            Self::Following(_) | Self::Asking(_) | Self::Left => {}
+            Self::Following(_) | Self::PreVoting(_) | Self::Left => {}
         }
     }
 
@@ -172,7 +172,7 @@ impl Phase {
         match self {
             Self::Forming(formation) => formation.on_settings(now, settings),
             Self::Following(following) => following.on_settings(now, settings),
-            Self::Asking(asking) => asking.on_settings(now, settings),
+            Self::PreVoting(pre_voting) => pre_voting.on_settings(now, settings),
             Self::Preparing(preparing) => preparing.on_settings(now, settings),
             Self::Leading(leading) => leading.on_settings(now, settings, adjust_time),
             Self::Left => {}
@@ -180,10 +180,15 @@ impl Phase {
     }
 
     /// Shuts the proposer down. Only a leader has work to finish first.
-    pub(super) fn on_leave(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+    pub(super) fn on_shutdown_requested(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) {
         shared.is_shutting_down = true;
         let transition = match self.as_leading_mut() {
-            Some(leading) => leading.on_leave(shared, now, out),
+            Some(leading) => leading.on_shutdown_requested(shared, now, out),
             None => Some(Transition::Leave),
         };
         if let Some(transition) = transition {
@@ -210,7 +215,7 @@ impl Phase {
             // A leader runs phase 1 again in each new epoch. The membership call continues after
             // that.
             Self::Preparing(_) => Ok(None),
-            Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {
+            Self::Forming(_) | Self::Following(_) | Self::PreVoting(_) | Self::Left => {
                 Err(CallRefusal::NotLeader)
             }
         }
@@ -232,7 +237,7 @@ impl Phase {
         match self {
             Self::Preparing(preparing) => preparing.check_invariants(seal),
             Self::Leading(leading) => leading.check_invariants(shared),
-            Self::Forming(_) | Self::Following(_) | Self::Asking(_) | Self::Left => {}
+            Self::Forming(_) | Self::Following(_) | Self::PreVoting(_) | Self::Left => {}
         }
     }
 
@@ -245,7 +250,7 @@ impl Phase {
             }
             Self::Preparing(_) => Preparing::admission(shared),
             Self::Forming(formation) => Admission::Refuse(formation.reject_reason(shared, now)),
-            Self::Following(_) | Self::Asking(_) | Self::Left => {
+            Self::Following(_) | Self::PreVoting(_) | Self::Left => {
                 Admission::Refuse(shared.reject_reason(now))
             }
         }

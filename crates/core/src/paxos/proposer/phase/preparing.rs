@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Transition;
-use super::leading::Election;
+use super::leading::WonElection;
 use super::promises::{PromisePage, Promises, RecoveredSlots};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToPreVoteResponder};
@@ -41,7 +41,7 @@ pub(crate) struct Preparing {
     /// The acceptors that the prepare request is sent to: those of the epoch.
     acceptors: BTreeSet<AcceptorId>,
     /// For each acceptor that has sent only a part of its promise, where its next page begins.
-    next_page_slots: BTreeMap<AcceptorId, Slot>,
+    next_page_first_slots: BTreeMap<AcceptorId, Slot>,
     /// The acceptors that have sent their last page.
     promised_by: Tally,
     /// The earlier votes that the acceptors have reported in their promises so far.
@@ -52,7 +52,7 @@ pub(crate) struct Preparing {
     /// When this attempt at phase 1 times out, unless the timeout is extended.
     give_up_at: Instant,
     /// The earliest time for the next heartbeat.
-    heartbeat_at: Instant,
+    next_heartbeat_at: Instant,
     /// When to check again whether a quorum of the acceptors is still responsive.
     check_responders_at: Instant,
     /// Limits how often the timeout of phase 1 is extended. It is extended while a quorum replies
@@ -70,13 +70,13 @@ impl Preparing {
             ballot,
             from_slot,
             acceptors: shared.cluster.acceptors().clone(),
-            next_page_slots: BTreeMap::new(),
+            next_page_first_slots: BTreeMap::new(),
             promised_by: Tally::default(),
             promises: Promises::default(),
             began_at: now,
             resend_at: now + shared.config.settings.resend,
             give_up_at: now + Self::random_phase1_timeout(shared),
-            heartbeat_at: now,
+            next_heartbeat_at: now,
             check_responders_at: now + shared.config.settings.heartbeat,
             timeout_extensions: Backoff::default(),
         };
@@ -104,6 +104,7 @@ impl Preparing {
         assert!(self.from_slot > seal, "phase 1 covers only slots of its own epoch");
     }
 
+    /// Returns when `tick` must be called next.
     pub(super) fn deadline(&self) -> Instant {
         self.resend_at.min(self.give_up_at).min(self.check_responders_at)
     }
@@ -114,10 +115,12 @@ impl Preparing {
         self.resend_at = self.resend_at.min(now + settings.resend);
         self.give_up_at =
             self.give_up_at.min(now + settings.timeout * (PHASE1_WAIT_ELECTION_TIMEOUTS + 1));
-        self.heartbeat_at = self.heartbeat_at.min(now + settings.heartbeat);
+        self.next_heartbeat_at = self.next_heartbeat_at.min(now + settings.heartbeat);
         self.check_responders_at = self.check_responders_at.min(now + settings.heartbeat);
     }
 
+    /// Handles the timers of phase 1: repeats unanswered prepare requests, and extends the timeout
+    /// or gives up when it has passed.
     pub(super) fn tick(
         &mut self,
         shared: &Shared,
@@ -178,20 +181,20 @@ impl Preparing {
             // A promise for an earlier ballot does not report the votes that were cast since.
             return None;
         }
-        if self.expected_page_slot(acceptor) != Some(page.from_slot) {
+        if self.expected_page_first_slot(acceptor) != Some(page.from_slot) {
             // The page is a duplicate, or its sender is not an acceptor of the epoch.
             return None;
         }
         let next_slot = page.next_slot;
         self.promises.merge_page(acceptor, page);
         if let Some(next_slot) = next_slot {
-            self.next_page_slots.insert(acceptor, next_slot);
+            self.next_page_first_slots.insert(acceptor, next_slot);
             self.request_next_page(acceptor, out);
             // A promise may have many pages, so each page restarts the timers of phase 1.
             self.resend_at = now + shared.config.settings.resend;
             self.give_up_at = give_up_at;
         } else {
-            self.next_page_slots.remove(&acceptor);
+            self.next_page_first_slots.remove(&acceptor);
             self.promised_by.insert(acceptor);
             out.push(Effect::Event(Event::Promised { ballot, acceptor }));
         }
@@ -233,7 +236,7 @@ impl Preparing {
 
     /// Asks `acceptor` for the next page of its promise, unless the promise is complete.
     pub(super) fn request_next_page(&self, acceptor: AcceptorId, out: &mut Vec<Effect>) {
-        if let Some(from_slot) = self.expected_page_slot(acceptor) {
+        if let Some(from_slot) = self.expected_page_first_slot(acceptor) {
             let prepare = ToAcceptor::Prepare { ballot: self.ballot, from_slot };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, prepare)));
         }
@@ -246,7 +249,7 @@ impl Preparing {
         shared: &mut Shared,
         now: Instant,
         out: &mut Vec<Effect>,
-    ) -> (Election, Option<Epoch>) {
+    ) -> (WonElection, Option<Epoch>) {
         let ballot = self.ballot;
         // In a cluster that was restored from a backup, the first slot holds a command that skips
         // revisions, so that none is reused. Propose that command unless the slot has a value
@@ -266,7 +269,7 @@ impl Preparing {
             if planted(Bug::FightFarRival) { Duration::ZERO } else { now.since(self.began_at) };
         let promised = self.promised_by;
         (
-            Election {
+            WonElection {
                 ballot,
                 promised_by: promised,
                 phase1_duration: duration,
@@ -280,11 +283,11 @@ impl Preparing {
 
     /// Returns the first slot of the page that `acceptor` must send next, or `None` if nothing more
     /// is expected from it.
-    fn expected_page_slot(&self, acceptor: AcceptorId) -> Option<Slot> {
+    fn expected_page_first_slot(&self, acceptor: AcceptorId) -> Option<Slot> {
         if self.promised_by.contains(acceptor) || !self.acceptors.contains(&acceptor) {
             return None;
         }
-        Some(self.next_page_slots.get(&acceptor).copied().unwrap_or(self.from_slot))
+        Some(self.next_page_first_slots.get(&acceptor).copied().unwrap_or(self.from_slot))
     }
 
     /// Repeats the prepare request to each acceptor whose promise is not complete yet.
@@ -297,10 +300,10 @@ impl Preparing {
     /// Sends a heartbeat to the part of each acceptor that answers pre-votes, at most once in each
     /// `interval`.
     fn send_heartbeats(&mut self, now: Instant, interval: Duration, out: &mut Vec<Effect>) {
-        if now < self.heartbeat_at {
+        if now < self.next_heartbeat_at {
             return;
         }
-        self.heartbeat_at = now + interval;
+        self.next_heartbeat_at = now + interval;
         for &acceptor in &self.acceptors {
             let heartbeat = ToPreVoteResponder::Heartbeat { ballot: self.ballot };
             out.push(Effect::Send(Outbound::Witness(acceptor, heartbeat)));

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{Asking, Following, Leading, Phase, Preparing};
+use super::{Following, Leading, Phase, PreVoting, Preparing};
 use crate::paxos::epochs::epoch_announcement;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::proposer::Effect;
@@ -21,7 +21,7 @@ pub(crate) enum Transition {
     /// The proposer has found or formed its first epoch. Become a follower in that epoch.
     Adopt(Membership),
     /// The leader seems to be gone. Begin a pre-vote.
-    Ask,
+    StartPreVote,
     /// The pre-vote has found no leader. Begin phase 1.
     Prepare,
     /// The leader has resigned in favour of this proposer. Begin phase 1 without a pre-vote.
@@ -57,7 +57,7 @@ impl Phase {
     ) {
         match transition {
             Transition::Adopt(membership) => self.adopt_epoch(shared, now, membership, out),
-            Transition::Ask => *self = Self::Asking(Asking::start(shared, now, out)),
+            Transition::StartPreVote => *self = Self::PreVoting(PreVoting::start(shared, now, out)),
             Transition::Prepare => {
                 let mut preparing = Preparing::start(shared, now, out);
                 // The link to the leader has broken, so the other proposers will start their own
@@ -83,7 +83,7 @@ impl Phase {
                 }
             }
             Transition::FollowLeader(ballot) => {
-                let is_new_leader = Some(ballot) > shared.leadership.followed_leader();
+                let is_new_leader = Some(ballot) > shared.leadership.followed_ballot();
                 // Record the new leader first, so that the refusals of the queued commands name it.
                 shared.leadership.on_heartbeat(now, ballot);
                 self.step_down_if_leading(shared, now, StepDown::Deposed(ballot), out);
@@ -167,6 +167,7 @@ impl Phase {
         }
     }
 
+    /// Enters the final phase `Left`, and reports that the proposer has stopped.
     fn shut_down(&mut self, out: &mut Vec<Effect>) {
         *self = Self::Left;
         out.push(Effect::Left);

@@ -110,7 +110,9 @@ impl AcceptorDistances {
 
     /// Returns the round-trip times that were measured since the last call, at most one for each
     /// acceptor.
-    pub(crate) fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
+    pub(crate) fn take_measured_round_trips(
+        &mut self,
+    ) -> impl Iterator<Item = (AcceptorId, Duration)> {
         self.probes
             .iter_mut()
             .filter_map(|(id, probe)| Some((*id, probe.unreported_round_trip.take()?)))

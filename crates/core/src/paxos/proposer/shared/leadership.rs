@@ -16,7 +16,7 @@ pub(crate) struct Leadership {
     /// The highest round of any ballot that this proposer has seen or used.
     highest_round: u64,
     /// The highest ballot of another leader, and the time of its last heartbeat.
-    followed_leader: Option<(Ballot, Instant)>,
+    last_leader_heartbeat: Option<(Ballot, Instant)>,
     /// When the link to the leader broke. Cleared when a leader is heard or a pre-vote succeeds.
     leader_link_lost_at: Option<Instant>,
     /// When this proposer last stepped down as the leader, because an acceptor refused its ballot
@@ -54,13 +54,13 @@ impl Leadership {
 
     /// Returns the ballot of the leader that this proposer follows, however long that leader has
     /// been silent.
-    pub(crate) fn followed_leader(&self) -> Option<Ballot> {
-        self.followed_leader.map(|(ballot, _)| ballot)
+    pub(crate) fn followed_ballot(&self) -> Option<Ballot> {
+        self.last_leader_heartbeat.map(|(ballot, _)| ballot)
     }
 
     /// Returns the ballot of the followed leader, if its last heartbeat arrived within `timeout`.
     pub(crate) fn leader_heard_within(&self, now: Instant, timeout: Duration) -> Option<Ballot> {
-        let (ballot, at) = self.followed_leader?;
+        let (ballot, at) = self.last_leader_heartbeat?;
         (now.since(at) <= timeout).then_some(ballot)
     }
 
@@ -77,20 +77,22 @@ impl Leadership {
 
     /// Follows the leader with `ballot`, whose heartbeat has just arrived.
     pub(crate) const fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
-        self.followed_leader = Some((ballot, now));
+        self.last_leader_heartbeat = Some((ballot, now));
         self.leader_link_lost_at = None;
     }
 
     /// Handles the resignation of the leader with `ballot`. Forgets the followed leader, unless
     /// that has a higher ballot.
     pub(crate) fn on_resign(&mut self, ballot: Ballot) {
-        self.followed_leader.take_if(|(followed_leader, _)| *followed_leader <= ballot);
+        self.last_leader_heartbeat.take_if(|(followed_ballot, _)| *followed_ballot <= ballot);
     }
 
     /// Stops following the leader if `node` is the leader. Returns `true` in that case.
     pub(crate) fn on_link_down(&mut self, now: Instant, node: NodeId) -> bool {
-        let is_lost =
-            self.followed_leader.take_if(|(ballot, _)| ballot.proposer.node() == node).is_some();
+        let is_lost = self
+            .last_leader_heartbeat
+            .take_if(|(ballot, _)| ballot.proposer.node() == node)
+            .is_some();
         self.leader_link_lost_at = is_lost.then_some(now).or(self.leader_link_lost_at);
         is_lost
     }
@@ -103,7 +105,7 @@ impl Leadership {
 
     /// Records that this proposer has become the leader.
     pub(crate) const fn on_elected(&mut self) {
-        self.followed_leader = None;
+        self.last_leader_heartbeat = None;
     }
 
     /// Records that this leader gives up its ballot, because an acceptor has refused that ballot or
@@ -114,13 +116,13 @@ impl Leadership {
 
     /// Forgets the leaders of the epoch that has ended.
     pub(crate) const fn on_epoch(&mut self) {
-        self.followed_leader = None;
+        self.last_leader_heartbeat = None;
         self.deposed_at = None;
     }
 
     /// Applies `adjust_time` to the time of the leader's last heartbeat.
     pub(crate) fn adjust_heartbeat_time(&mut self, adjust_time: impl Fn(&mut Instant)) {
-        if let Some((_, at)) = &mut self.followed_leader {
+        if let Some((_, at)) = &mut self.last_leader_heartbeat {
             adjust_time(at);
         }
     }

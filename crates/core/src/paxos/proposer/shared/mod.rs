@@ -170,7 +170,7 @@ impl Shared {
     }
 
     /// Returns the ballot of another leader, if its last heartbeat arrived within the timeout.
-    pub(crate) fn live_leader(&self, now: Instant) -> Option<Ballot> {
+    pub(crate) fn live_leader_ballot(&self, now: Instant) -> Option<Ballot> {
         self.leadership.leader_heard_within(now, self.election_timeout(now))
     }
 
@@ -221,7 +221,7 @@ impl Shared {
 
     /// Returns why a proposer that knows the epoch, but does not lead, refuses commands.
     pub(crate) fn reject_reason(&self, now: Instant) -> RejectReason {
-        if let Some(leader) = self.live_leader(now) {
+        if let Some(leader) = self.live_leader_ballot(now) {
             return RejectReason::NotLeader { leader: Some(leader.proposer) };
         }
         let quorum = self.cluster.quorum();

@@ -17,13 +17,13 @@ pub(crate) struct Voters {
     replied_at: BTreeMap<AcceptorId, Instant>,
     /// The acceptors that are known to be unable to vote, for example because they have lost their
     /// data.
-    non_voting: BTreeMap<AcceptorId, NonVoting>,
+    non_voting: BTreeMap<AcceptorId, NonVotingAcceptor>,
 }
 
 /// An acceptor that cannot vote: it has not joined the epoch, or its data directory is not the one
 /// that the epoch records for it.
 #[derive(Debug, Clone, Copy)]
-struct NonVoting {
+struct NonVotingAcceptor {
     /// When the acceptor was first found unable to vote, or when the last attempt to readmit it
     /// began.
     waiting_since: Instant,
@@ -64,19 +64,21 @@ impl Voters {
     }
 
     /// Returns the acceptors that have been asking to vote again for at least `span`.
-    pub(crate) fn asking_to_rejoin(
+    pub(crate) fn acceptors_asking_to_rejoin(
         &self,
         now: Instant,
         span: Duration,
     ) -> impl Iterator<Item = AcceptorId> {
-        let is_due =
-            move |state: &NonVoting| state.asks_to_rejoin && now.since(state.waiting_since) >= span;
+        let is_due = move |state: &NonVotingAcceptor| {
+            state.asks_to_rejoin && now.since(state.waiting_since) >= span
+        };
         self.non_voting
             .iter()
             .filter(move |(_, state)| is_due(state))
             .map(|(&acceptor, _)| acceptor)
     }
 
+    /// Records that `acceptor` has replied to a request at `now`.
     pub(crate) fn on_reply(&mut self, now: Instant, acceptor: AcceptorId) {
         self.replied_at.insert(acceptor, now);
     }
@@ -107,7 +109,7 @@ impl Voters {
         self.non_voting
             .insert(
                 acceptor,
-                NonVoting { waiting_since: since, asks_to_rejoin, has_lost_directory },
+                NonVotingAcceptor { waiting_since: since, asks_to_rejoin, has_lost_directory },
             )
             .is_none()
     }
@@ -117,10 +119,15 @@ impl Voters {
     pub(crate) fn on_readmission_begun(&mut self, now: Instant, acceptor: AcceptorId) {
         self.non_voting.insert(
             acceptor,
-            NonVoting { waiting_since: now, asks_to_rejoin: true, has_lost_directory: true },
+            NonVotingAcceptor {
+                waiting_since: now,
+                asks_to_rejoin: true,
+                has_lost_directory: true,
+            },
         );
     }
 
+    /// Forgets the last reply of `acceptor` and whether it can vote, because its link has broken.
     pub(crate) fn on_link_down(&mut self, acceptor: AcceptorId) {
         self.replied_at.remove(&acceptor);
         self.non_voting.remove(&acceptor);

@@ -617,20 +617,20 @@ pub(super) struct Pages {
     pub(super) learner: u32,
     /// One reply for each read request.
     #[prost(message, repeated, tag = "2")]
-    pub(super) pages: Vec<PageBody>,
+    pub(super) pages: Vec<ReadReply>,
 }
 
 /// The reply to the read request with this `number`. Its body, if it has one, is the next `length`
 /// bytes of the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct PageBody {
+pub(super) struct ReadReply {
     #[prost(uint64, tag = "1")]
     pub(super) number: u64,
     #[prost(uint32, optional, tag = "2")]
     pub(super) length: Option<u32>,
 }
 
-impl From<&message::ReadPage> for PageBody {
+impl From<&message::ReadPage> for ReadReply {
     fn from(page: &message::ReadPage) -> Self {
         Self { number: page.number, length: page.body.as_ref().map(|body| length(body.len())) }
     }

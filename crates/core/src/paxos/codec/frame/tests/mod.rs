@@ -236,11 +236,28 @@ fn a_message_without_its_ballot_is_refused() {
 
 #[test]
 fn a_malformed_body_is_refused_with_its_kind() {
-    let frame =
-        [FORMAT_VERSION, kind::HIGHEST_VOTE, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0xff];
+    let frame = [
+        FORMAT_VERSION,
+        kind::HIGHEST_VOTE_REQUEST,
+        7,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        1,
+        0,
+        0,
+        0,
+        0xff,
+    ];
     let decoded = decode(Bytes::copy_from_slice(&frame));
     assert!(
-        matches!(decoded, Err(WireError::Body { kind: kind::HIGHEST_VOTE, .. })),
+        matches!(decoded, Err(WireError::Body { kind: kind::HIGHEST_VOTE_REQUEST, .. })),
         "{decoded:?}"
     );
 }

@@ -78,7 +78,7 @@ impl Leading {
         let readable =
             || shared.cluster.highest_common_format(&shared.config, FormatVersion::FIRST);
         let known = shared.log.format().or_else(readable).unwrap_or_default();
-        known.max(self.control_commands.proposed_format()) >= FormatVersion::EVENTS
+        known.max(self.control_commands.highest_proposed_format()) >= FormatVersion::EVENTS
     }
 
     /// Sends the accept requests for a new slot (phase 2a).
@@ -229,12 +229,17 @@ impl Leading {
     /// if they are due. Sends them early if the leader is resigning or the epoch is ending. Also
     /// sends them early if an acceptor of the primary quorum cannot vote; a spare then takes its
     /// place.
-    pub(super) fn send_to_spares(&mut self, shared: &Shared, now: Instant, out: &mut Vec<Effect>) {
+    pub(super) fn send_deferred_accepts_if_due(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        out: &mut Vec<Effect>,
+    ) {
         let quorum = shared.cluster.quorum();
         let can_vote = |acceptor: AcceptorId| {
             shared.cluster.is_connected(acceptor.node()) && shared.voters.can_vote(acceptor)
         };
-        let is_due = self.spares_due_at(shared).is_some_and(|due_at| due_at <= now);
+        let is_due = self.deferred_accepts_due_at(shared).is_some_and(|due_at| due_at <= now);
         let mut primary_quorum =
             quorum.acceptors().iter().copied().filter(|&id| !self.spares.is_spare(id));
         if is_due || self.is_resigning_or_epoch_ending() || !primary_quorum.all(can_vote) {
@@ -245,7 +250,7 @@ impl Leading {
 
     /// Returns when to send the accept requests that are being held back from the acceptors that a
     /// quorum does not need. Returns `None` if there are no such requests.
-    pub(super) fn spares_due_at(&self, shared: &Shared) -> Option<Instant> {
+    pub(super) fn deferred_accepts_due_at(&self, shared: &Shared) -> Option<Instant> {
         let unchosen = spare_delay(shared);
         let chosen = shared.config.settings.heartbeat.min(unchosen * CHOSEN_SLOT_DELAY_FACTOR);
         self.spares

@@ -89,7 +89,7 @@ impl Leading {
             // The version may still be reached if the learners' reports lag behind, if a raise is
             // already proposed, or if all nodes can read it.
             !self.pipeline.are_earlier_slots_delivered()
-                || self.control_commands.proposed_format() >= version
+                || self.control_commands.highest_proposed_format() >= version
                 || shared.cluster.highest_common_format(&shared.config, assumed) >= Some(version)
         })
     }

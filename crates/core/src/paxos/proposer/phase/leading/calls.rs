@@ -27,6 +27,7 @@ use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 pub struct Calling {
     /// The administrator's request, such as adding or removing a machine.
     call: MemberCall,
+    /// When the request times out.
     deadline: Instant,
     /// Whether a leader may already have proposed the requested change. If the request is retried
     /// at the next leader, this flag must be passed on.
@@ -60,7 +61,7 @@ impl Calling {
 
     /// Converts the `outcome` of one step into the result of `Proposer::poll_call`. A call that is
     /// still pending at its deadline times out.
-    pub(crate) fn to_poll(
+    pub(crate) fn outcome_to_poll(
         &self,
         now: Instant,
         outcome: Result<Option<Epoch>, CallRefusal>,

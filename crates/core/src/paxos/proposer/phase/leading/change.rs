@@ -55,7 +55,7 @@ pub(crate) struct MemberChange {
     next_machine_table: Option<SealedTable>,
     /// If the change makes a machine a voting member: the learner of that machine, and whether it
     /// has replied yet.
-    promoted_learner: Option<(LearnerId, bool)>,
+    promoted_learner_and_has_replied: Option<(LearnerId, bool)>,
     /// When the administrator's request that waits for this change times out. `None` if no request
     /// is waiting.
     call_deadline: Option<Instant>,
@@ -79,7 +79,7 @@ pub(crate) struct MemberChange {
     next_drain_at: Instant,
     /// Lengthens the wait before writes are paused again, each time that a pause was too short to
     /// finish the change.
-    drain_pause_backoff: Backoff<6>,
+    drain_interval_backoff: Backoff<6>,
     /// Determines how long the next pause in writing (drain) may last. It grows if disks or links
     /// are slow.
     drain_duration_backoff: Backoff<5>,
@@ -115,7 +115,7 @@ impl MemberChange {
             renewed_acceptors: renewed,
             file_to_record: file,
             next_machine_table: None,
-            promoted_learner: None,
+            promoted_learner_and_has_replied: None,
             call_deadline: None,
             began_at: now,
             nonce: 0,
@@ -125,7 +125,7 @@ impl MemberChange {
             caught_up_learners: BTreeSet::new(),
             writes_paused_until: None,
             next_drain_at: now,
-            drain_pause_backoff: Backoff::default(),
+            drain_interval_backoff: Backoff::default(),
             drain_duration_backoff: Backoff::default(),
             round_duration_backoff: Backoff::default(),
         }
@@ -161,14 +161,15 @@ impl MemberChange {
         self.file_to_record = None;
         self.next_machine_table = Some(table);
         self.call_deadline = deadline;
-        self.promoted_learner =
+        self.promoted_learner_and_has_replied =
             promoted.filter(|_| !planted(Bug::PromoteBehind)).map(|learner| (learner, false));
     }
 
     /// Returns whether any other change may replace this one. Only an automatic promotion that is
     /// still waiting for its machine to catch up may be replaced.
     pub(super) const fn is_replaceable(&self) -> bool {
-        matches!(self.promoted_learner, Some((_, false))) && self.call_deadline.is_none()
+        matches!(self.promoted_learner_and_has_replied, Some((_, false)))
+            && self.call_deadline.is_none()
     }
 
     /// Returns whether other changes must be refused. A change blocks others only for a limited
@@ -184,10 +185,12 @@ impl MemberChange {
         match self.call_deadline {
             Some(deadline) => {
                 now >= deadline
-                    || matches!(self.promoted_learner, Some((_, false)))
+                    || matches!(self.promoted_learner_and_has_replied, Some((_, false)))
                         && age > PROMOTED_LEARNER_REPLY_TIMEOUT
             }
-            None => self.promoted_learner.is_some() && age > AUTOMATIC_PROMOTION_TIMEOUT,
+            None => {
+                self.promoted_learner_and_has_replied.is_some() && age > AUTOMATIC_PROMOTION_TIMEOUT
+            }
         }
     }
 
@@ -242,7 +245,7 @@ impl MemberChange {
     pub(super) fn on_stored(&mut self, learner: LearnerId, nonce: u64) {
         if self.nonce == nonce && self.next_members.learners.contains(&learner) {
             self.caught_up_learners.insert(learner);
-            if let Some((promoted, has_replied)) = &mut self.promoted_learner {
+            if let Some((promoted, has_replied)) = &mut self.promoted_learner_and_has_replied {
                 *has_replied |= *promoted == learner;
             }
         }
@@ -300,13 +303,13 @@ impl MemberChange {
     /// continue for at least as long as the next pause may last.
     fn resume_writes_and_back_off(&mut self, now: Instant) -> ChangeStep {
         self.writes_paused_until = None;
-        self.drain_pause_backoff.grow();
+        self.drain_interval_backoff.grow();
         self.lengthen_drain();
         self.next_drain_at = now
             + self
                 .drain_duration_backoff
                 .wait(FIRST_DRAIN_DURATION)
-                .max(self.drain_pause_backoff.wait(FIRST_DRAIN_DURATION));
+                .max(self.drain_interval_backoff.wait(FIRST_DRAIN_DURATION));
         ChangeStep::Ask
     }
 
@@ -372,11 +375,13 @@ impl MemberChange {
     fn are_learners_caught_up(&self) -> bool {
         self.caught_up_learners.len() > self.next_members.learners.len() / 2
             && self
-                .promoted_learner
+                .promoted_learner_and_has_replied
                 .is_none_or(|(learner, _)| self.caught_up_learners.contains(&learner))
             || planted(Bug::SealBeforeStored)
     }
 
+    /// Returns the progress of the change: the next members, and which of them have not confirmed
+    /// yet that they are ready.
     pub(super) fn status(&self) -> ChangeStatus {
         let replied = |id: &AcceptorId| self.replied_acceptors.contains_key(id);
         ChangeStatus {

@@ -20,9 +20,9 @@ use crate::types::{
 // The session ids of the leader's own commands are derived from these seeds. `RaiseFormat` uses its
 // format version as the seed, so both must differ from every version.
 /// The seed ("size" in ASCII) of the session id for a command that sets the key-value quota.
-const QUOTA_COMMAND_SESSION: u128 = 0x7369_7a65 << 96;
+const QUOTA_SESSION_SEED: u128 = 0x7369_7a65 << 96;
 /// The seed ("file" in ASCII) of the session id for a command that records the configuration file.
-const FILE_RECORD_COMMAND_SESSION: u128 = 0x6669_6c65 << 96;
+const FILE_RECORD_SESSION_SEED: u128 = 0x6669_6c65 << 96;
 
 /// What this leader has proposed by itself since its election: format versions, its term, quotas,
 /// and records of the configuration file.
@@ -54,7 +54,7 @@ impl ControlCommands {
     }
 
     /// Returns the highest format version that this leader has proposed.
-    pub(super) const fn proposed_format(&self) -> FormatVersion {
+    pub(super) const fn highest_proposed_format(&self) -> FormatVersion {
         self.highest_proposed_format
     }
 }
@@ -119,7 +119,7 @@ impl Leading {
         }
         let operation = Operation::Keys { request: Request::Resize { from, to }.to_bytes() };
         self.control_commands.last_quota_proposal_slot =
-            self.propose_control_command(shared, QUOTA_COMMAND_SESSION, operation);
+            self.propose_control_command(shared, QUOTA_SESSION_SEED, operation);
     }
 
     /// Records this proposer's configuration file in the log, if the cluster has no such record
@@ -154,7 +154,7 @@ impl Leading {
         let record = FileRecord::after(shared.log.file_record(), founded, listing);
         self.control_commands.last_file_record_slot = self.propose_control_command(
             shared,
-            FILE_RECORD_COMMAND_SESSION,
+            FILE_RECORD_SESSION_SEED,
             Operation::RecordFile { record },
         );
         true

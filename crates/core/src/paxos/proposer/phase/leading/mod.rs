@@ -61,7 +61,7 @@ pub enum HandOverRefusal {
 
 /// The outcome of a successful phase 1.
 #[derive(Debug)]
-pub(super) struct Election {
+pub(super) struct WonElection {
     /// The ballot that a quorum has promised.
     pub(super) ballot: Ballot,
     /// The acceptors that have promised `ballot`.
@@ -123,8 +123,8 @@ pub(crate) struct Leading {
 
 impl Leading {
     /// Begins to lead, and reserves slots for the commands with which every leadership starts.
-    pub(super) fn start(shared: &mut Shared, now: Instant, election: Election) -> Self {
-        let Election {
+    pub(super) fn start(shared: &mut Shared, now: Instant, election: WonElection) -> Self {
+        let WonElection {
             ballot,
             promised_by: promised,
             phase1_duration: duration,
@@ -201,9 +201,10 @@ impl Leading {
         self.pipeline.check_invariants(quorum);
     }
 
+    /// Returns when `tick` must be called next.
     pub(super) fn deadline(&self, shared: &Shared) -> Instant {
         let change = self.member_change.as_ref().map(|change| change.deadline());
-        let others = [self.resign_by, self.spares_due_at(shared), change];
+        let others = [self.resign_by, self.deferred_accepts_due_at(shared), change];
         others.into_iter().flatten().fold(self.heartbeats.due_at(), Instant::min)
     }
 
@@ -221,7 +222,7 @@ impl Leading {
             shared.submissions.release_commands_awaiting_format(&admission, out);
         }
         self.propose_batches(shared, now, out);
-        self.send_to_spares(shared, now, out);
+        self.send_deferred_accepts_if_due(shared, now, out);
         self.resign_once_idle_or_overdue(shared, now, out)
     }
 
@@ -342,7 +343,7 @@ impl Leading {
             return None;
         }
         match refusal {
-            Refusal::Promised(higher) => Some(self.on_outbid(shared, now, higher)),
+            Refusal::Promised(higher) => Some(self.on_higher_promise(shared, now, higher)),
             Refusal::Trimmed(slot) => {
                 self.pipeline.discard_through(slot);
                 None
@@ -358,12 +359,15 @@ impl Leading {
     /// Normally the leader begins phase 1 again at once. But it assumes a rival if it is outbid
     /// twice within a timeout, right after its election, or after a long stall. It then becomes a
     /// follower for a random time, so that the two proposers do not keep replacing each other.
-    fn on_outbid(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
+    fn on_higher_promise(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
         let is_repeated = shared.leadership.was_deposed_within(now, shared.config.settings.timeout);
         let has_rival =
             now < self.expect_rival_until && !higher.is_manual() && !planted(Bug::FightRival);
         shared.leadership.on_deposed(now);
-        if is_repeated || has_rival || shared.is_shutting_down || shared.live_leader(now).is_some()
+        if is_repeated
+            || has_rival
+            || shared.is_shutting_down
+            || shared.live_leader_ballot(now).is_some()
         {
             Transition::StepDown(StepDown::Deposed(higher))
         } else {
@@ -428,7 +432,7 @@ impl Leading {
     }
 
     /// Begins to shut down. An idle leader resigns at once.
-    pub(super) fn on_leave(
+    pub(super) fn on_shutdown_requested(
         &mut self,
         shared: &Shared,
         now: Instant,
@@ -452,7 +456,7 @@ impl Leading {
         if !is_drained && now < resign_by {
             return None;
         }
-        self.send_to_spares(shared, now, out);
+        self.send_deferred_accepts_if_due(shared, now, out);
         let ballot = self.ballot;
         for &acceptor in shared.cluster.acceptors() {
             out.push(Effect::Send(Outbound::Witness(

@@ -384,6 +384,7 @@ impl Proposal {
         self.batch.len()
     }
 
+    /// Returns the acceptors that have voted for this proposal.
     pub(super) const fn votes(&self) -> Tally {
         self.votes
     }

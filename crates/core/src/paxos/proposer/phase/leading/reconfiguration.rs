@@ -50,7 +50,7 @@ impl Leading {
     /// Begins to change the cluster's members to match an edited configuration file. `plan` holds
     /// the resulting members, and the file's list of nodes to record in the log as applied. If the
     /// voting members stay the same, only that record is proposed.
-    pub(crate) fn follow_file(
+    pub(crate) fn apply_config_file_edit(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -134,7 +134,7 @@ impl Leading {
     ) {
         let Some(wait) = shared.config.settings.replace_after else { return };
         let epoch = shared.cluster.epoch();
-        let due = shared.voters.asking_to_rejoin(now, wait);
+        let due = shared.voters.acceptors_asking_to_rejoin(now, wait);
         let renewed: BTreeSet<_> = due.filter(|id| epoch.acceptors.contains_key(id)).collect();
         if renewed.is_empty() {
             return;

@@ -24,7 +24,7 @@ const PRE_VOTE_REPEAT_WAIT_MIN: Duration = Duration::from_millis(1);
 /// arrives or the round times out first, the proposer becomes a follower again. During the round,
 /// the proposer refuses all commands.
 #[derive(Debug)]
-pub(crate) struct Asking {
+pub(crate) struct PreVoting {
     /// Identifies the replies to this round.
     nonce: u64,
     /// The acceptors that have reported no leader.
@@ -36,7 +36,7 @@ pub(crate) struct Asking {
     repeat_pre_vote_at: Option<Instant>,
 }
 
-impl Asking {
+impl PreVoting {
     /// Begins a pre-vote: asks every acceptor of the epoch whether a leader is alive.
     pub(super) fn start(shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) -> Self {
         let nonce = shared.random.next_nonce();
@@ -60,15 +60,18 @@ impl Asking {
         }
     }
 
+    /// Returns when `tick` must be called next.
     pub(super) fn deadline(&self) -> Instant {
         self.repeat_pre_vote_at
             .map_or(self.give_up_at, |repeat_pre_vote_at| repeat_pre_vote_at.min(self.give_up_at))
     }
 
+    /// Shortens the running pre-vote, if it would outlast the timeout in the new `settings`.
     pub(super) fn on_settings(&mut self, now: Instant, settings: &ProposerSettings) {
         self.give_up_at = self.give_up_at.min(now + settings.timeout);
     }
 
+    /// Gives up the pre-vote if it has timed out, or begins a new round if a repetition is due.
     pub(super) fn tick(
         &mut self,
         shared: &mut Shared,
