@@ -114,6 +114,7 @@ impl Client {
         Call::get(path).with_stale_consistency(self.allows_stale_reads)
     }
 
+    /// Passes `notice` to the callback from `Client::on_notice`, if one is set.
     pub(crate) fn notify(&self, notice: Notice<'_>) {
         if let Some(listener) = &self.notice_listener {
             listener(notice);
@@ -182,7 +183,7 @@ impl Outage {
     }
 
     /// Records that a node has responded, which ends the outage if there is one.
-    pub(crate) fn end(&mut self, client: &Client) {
+    pub(crate) fn record_success(&mut self, client: &Client) {
         if self.0.take().is_some() {
             client.notify(Notice::Reconnected);
         }

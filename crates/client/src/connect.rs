@@ -139,7 +139,9 @@ impl fmt::Debug for Builder {
 
 /// The default transport to one node.
 struct ReqwestTransport {
+    /// The HTTP client, which the transports of all nodes share.
     http: reqwest::Client,
+    /// The base URL of the node, without a trailing slash.
     url: String,
 }
 

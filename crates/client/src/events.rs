@@ -129,7 +129,7 @@ impl Events {
             };
             sleep(RETRY_PAUSE).await;
         };
-        self.outage.end(&self.client);
+        self.outage.record_success(&self.client);
         self.start_index = None;
         self.cursor = Some(page.cursor.clone());
         self.may_long_poll = true;

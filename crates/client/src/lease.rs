@@ -175,7 +175,7 @@ impl Lease {
             }
             match self.renew().await {
                 Err(error) if error.is_temporary() => outage.record_failure(&self.client, &error),
-                renewed => return renewed.inspect(|_| outage.end(&self.client)),
+                renewed => return renewed.inspect(|_| outage.record_success(&self.client)),
             };
         }
     }

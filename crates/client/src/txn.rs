@@ -207,11 +207,13 @@ impl Op {
     }
 }
 
+/// Returns the JSON body of a condition with only its key set. The caller adds the comparison.
 fn condition_on(key: &[u8]) -> ConditionBody {
     let (key, key_base64) = to_text_or_base64(key);
     ConditionBody { key, key_base64, ..ConditionBody::default() }
 }
 
+/// Returns the selection of the single key `key`, as opposed to a prefix.
 fn select_key(key: &[u8]) -> Selection {
     let (key, key_base64) = to_text_or_base64(key);
     Selection { key, key_base64, prefix: None }

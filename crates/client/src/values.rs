@@ -209,7 +209,7 @@ impl Values {
             };
             sleep(RETRY_PAUSE).await;
         };
-        self.outage.end(&self.client);
+        self.outage.record_success(&self.client);
         let newest = page.delivered_index;
         self.last_index_at_start = Some(newest);
         self.next_index = newest.saturating_sub(count) + 1;
@@ -250,7 +250,7 @@ impl Values {
             let page = self.client.call(self.page_request(count)).await;
             let page = self.verify_history(page).await;
             let Err(error) = page else {
-                self.outage.end(&self.client);
+                self.outage.record_success(&self.client);
                 return page.map(Some);
             };
             if let Some(gap) = error.skipped().filter(|gap| self.can_skip_gap(gap)) {
@@ -353,7 +353,7 @@ impl Values {
                 );
                 return Err(Error::new(ErrorKind::ListReplaced, message));
             }
-            Ok(_) => self.outage.end(&self.client),
+            Ok(_) => self.outage.record_success(&self.client),
             Err(error) if error.is_temporary() => {
                 self.outage.record_failure(&self.client, &error);
             }

@@ -166,7 +166,7 @@ impl Cursor {
                 Err(error) if self.client.should_retry_after(&error) => {
                     self.outage.record_failure(&self.client, &error)
                 }
-                opened => return opened.inspect(|_| self.outage.end(&self.client)),
+                opened => return opened.inspect(|_| self.outage.record_success(&self.client)),
             };
             sleep(RETRY_PAUSE).await;
         }
@@ -250,7 +250,7 @@ impl EventStream {
 async fn until_probe_fails(client: &Client, node: usize) {
     loop {
         sleep(NODE_PROBE_INTERVAL).await;
-        if timeout(PROBE_TIMEOUT, client.probe(node, PROBE_TIMEOUT)).await != Ok(true) {
+        if timeout(PROBE_TIMEOUT, client.is_node_healthy(node, PROBE_TIMEOUT)).await != Ok(true) {
             return;
         }
     }

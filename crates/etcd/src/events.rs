@@ -46,7 +46,7 @@ pub struct WatchWriter {
     /// Whether the output is lines of JSON. Otherwise it is gRPC messages.
     is_json: bool,
     /// The encoded bytes that have not been taken yet.
-    out: Vec<u8>,
+    pending_output: Vec<u8>,
     /// Whether the next event is the first of its message, and so needs no comma in JSON.
     is_first_event_in_message: bool,
     /// The large revision that is being written in pieces, if any.
@@ -82,7 +82,7 @@ impl WatchWriter {
     pub const fn new(is_json: bool) -> Self {
         Self {
             is_json,
-            out: Vec::new(),
+            pending_output: Vec::new(),
             is_first_event_in_message: true,
             partial_revision: None,
             partial_value: None,
@@ -91,12 +91,12 @@ impl WatchWriter {
 
     /// Removes and returns the bytes that were written so far.
     pub fn take(&mut self) -> Bytes {
-        mem::take(&mut self.out).into()
+        mem::take(&mut self.pending_output).into()
     }
 
     /// Reserves capacity for `bytes` more bytes of output.
     pub fn reserve(&mut self, bytes: usize) {
-        self.out.reserve(bytes);
+        self.pending_output.reserve(bytes);
     }
 
     /// Returns whether a large revision is being written in pieces, and is not complete yet. No
@@ -109,9 +109,9 @@ impl WatchWriter {
     /// Writes a complete message.
     pub fn message(&mut self, message: &WatchResponse) {
         if self.is_json {
-            self.out.extend_from_slice(b"{\"result\":");
-            write_json(message, &mut self.out);
-            self.out.extend_from_slice(b"}\n");
+            self.pending_output.extend_from_slice(b"{\"result\":");
+            write_json(message, &mut self.pending_output);
+            self.pending_output.extend_from_slice(b"}\n");
         } else {
             self.start_message(message, 0);
         }
@@ -193,16 +193,16 @@ impl WatchWriter {
     fn start_message(&mut self, head: &WatchResponse, events_bytes: u64) {
         self.is_first_event_in_message = true;
         if self.is_json {
-            self.out.extend_from_slice(b"{\"result\":");
-            write_json(head, &mut self.out);
+            self.pending_output.extend_from_slice(b"{\"result\":");
+            write_json(head, &mut self.pending_output);
             // Reopen the object by removing its closing brace.
-            self.out.pop();
-            self.out.extend_from_slice(b",\"events\":[");
+            self.pending_output.pop();
+            self.pending_output.extend_from_slice(b",\"events\":[");
         } else {
             let length = u32::try_from(to_u64(head.encoded_len()) + events_bytes);
-            self.out.push(0);
-            self.out.extend(length.expect("a longer message is refused").to_be_bytes());
-            head.encode(&mut self.out).expect("a vector grows");
+            self.pending_output.push(0);
+            self.pending_output.extend(length.expect("a longer message is refused").to_be_bytes());
+            head.encode(&mut self.pending_output).expect("a vector grows");
         }
     }
 
@@ -252,7 +252,7 @@ impl WatchWriter {
             self.write_if_json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
         } else {
             self.write_field_header(EVENTS_TAG, event_encoded_len(event, value_len, previous_len));
-            put_nonzero_varint(TYPE_TAG, is_deletion.into(), &mut self.out);
+            put_nonzero_varint(TYPE_TAG, is_deletion.into(), &mut self.pending_output);
         }
     }
 
@@ -261,17 +261,17 @@ impl WatchWriter {
     fn start_entry(&mut self, tag: u32, entry: &Entry, value_len: u64) {
         if self.is_json {
             self.write_if_json(if tag == KV_TAG { b"\"kv\":" } else { b",\"prev_kv\":" });
-            write_json(&KeyValue::from(&entry.without_value()), &mut self.out);
-            self.out.pop();
+            write_json(&KeyValue::from(&entry.without_value()), &mut self.pending_output);
+            self.pending_output.pop();
             self.write_if_json(if value_len > 0 { b",\"value\":\"" } else { b"" });
             return;
         }
         self.write_field_header(tag, key_value_encoded_len(entry, value_len));
         let key = entry.key().as_bytes();
         self.write_field_header(KEY_TAG, to_u64(key.len()));
-        self.out.extend_from_slice(key);
+        self.pending_output.extend_from_slice(key);
         for (tag, number) in numeric_fields(entry) {
-            put_nonzero_varint(tag, number, &mut self.out);
+            put_nonzero_varint(tag, number, &mut self.pending_output);
         }
         if value_len > 0 {
             self.write_field_header(VALUE_TAG, value_len);
@@ -280,15 +280,15 @@ impl WatchWriter {
 
     fn write_value_bytes(&mut self, bytes: &[u8], base64: &mut Base64Writer) {
         if self.is_json {
-            base64.write(bytes, &mut self.out);
+            base64.write(bytes, &mut self.pending_output);
         } else {
-            self.out.extend_from_slice(bytes);
+            self.pending_output.extend_from_slice(bytes);
         }
     }
 
     /// Closes the `KeyValue` that `start_entry` began, after its value has been written.
     fn finish_entry(&mut self, has_value: bool, base64: Base64Writer) {
-        base64.finish(&mut self.out);
+        base64.finish(&mut self.pending_output);
         self.write_if_json(if has_value { b"\"}" } else { b"}" });
     }
 
@@ -342,14 +342,14 @@ impl WatchWriter {
 
     /// Writes the tag and the length of a length-delimited protobuf field.
     fn write_field_header(&mut self, tag: u32, length: u64) {
-        encode_key(tag, WireType::LengthDelimited, &mut self.out);
-        encode_varint(length, &mut self.out);
+        encode_key(tag, WireType::LengthDelimited, &mut self.pending_output);
+        encode_varint(length, &mut self.pending_output);
     }
 
     /// Writes `text` if the output is JSON, and nothing otherwise.
     fn write_if_json(&mut self, text: &[u8]) {
         if self.is_json {
-            self.out.extend_from_slice(text);
+            self.pending_output.extend_from_slice(text);
         }
     }
 }

@@ -97,10 +97,10 @@ impl<'de, T: Field> Deserialize<'de> for FromJson<T> {
 /// `snake_case` and `camelCase` match.
 pub(super) fn matches_field_name(written: &str, field: &str) -> bool {
     /// Returns the bytes of `text` in lower case and without underscores.
-    fn letters(text: &str) -> impl Iterator<Item = u8> {
+    fn normalized_bytes(text: &str) -> impl Iterator<Item = u8> {
         text.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
     }
-    written == field || letters(written).eq(letters(field))
+    written == field || normalized_bytes(written).eq(normalized_bytes(field))
 }
 
 /// Returns the wire name of a field, without the `r#` of a raw identifier such as `r#type`.

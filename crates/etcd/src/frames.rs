@@ -118,6 +118,7 @@ fn first_message_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>,
     Ok((rest.len() >= length).then_some(length))
 }
 
+/// Returns the `length` of a gRPC message as a `usize`, or an error if it exceeds `bytes_max`.
 fn check_length(length: u32, bytes_max: usize) -> Result<usize, Error> {
     usize::try_from(length).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
         let text = format!("grpc: received message larger than max ({length} vs. {bytes_max})");

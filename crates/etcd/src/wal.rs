@@ -9,11 +9,11 @@ use prost::Message;
 use serde::Deserialize;
 
 // The kinds of records.
-const METADATA_RECORD: u64 = 1;
-const ENTRY_RECORD: u64 = 2;
-const STATE_RECORD: u64 = 3;
-const CHECKSUM_RECORD: u64 = 4;
-const SNAPSHOT_RECORD: u64 = 5;
+const RECORD_KIND_METADATA: u64 = 1;
+const RECORD_KIND_ENTRY: u64 = 2;
+const RECORD_KIND_STATE: u64 = 3;
+const RECORD_KIND_CHECKSUM: u64 = 4;
+const RECORD_KIND_SNAPSHOT: u64 = 5;
 
 /// A member of the cluster, as it was specified to `etcdutl snapshot restore`.
 #[derive(Debug, Deserialize)]
@@ -31,7 +31,7 @@ pub struct RestoredMember {
 /// One record of etcd's write-ahead log.
 #[derive(Message)]
 struct Record {
-    /// One of the `*_RECORD` constants.
+    /// One of the `RECORD_KIND_*` constants.
     #[prost(uint64, tag = "1")]
     kind: u64,
     /// The encoded protobuf message that the record holds.
@@ -55,19 +55,19 @@ struct RecordPayload {
 pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     let records = records_in(log)?;
     let [
-        (CHECKSUM_RECORD, _),
-        (METADATA_RECORD, own),
-        (SNAPSHOT_RECORD, _),
+        (RECORD_KIND_CHECKSUM, _),
+        (RECORD_KIND_METADATA, own),
+        (RECORD_KIND_SNAPSHOT, _),
         entries @ ..,
-        (STATE_RECORD, state),
-        (SNAPSHOT_RECORD, _),
+        (RECORD_KIND_STATE, state),
+        (RECORD_KIND_SNAPSHOT, _),
     ] = &records[..]
     else {
         return None;
     };
     let inner = |data: &Bytes| RecordPayload::decode(data.clone()).ok();
     let member = |(kind, entry): &(u64, Bytes)| {
-        let change = inner(&inner(entry).filter(|_| *kind == ENTRY_RECORD)?.content)?;
+        let change = inner(&inner(entry).filter(|_| *kind == RECORD_KIND_ENTRY)?.content)?;
         let member: RestoredMember = serde_json::from_slice(&change.content).ok()?;
         Some(RestoredMember { is_own: member.id == inner(own)?.number, ..member })
     };

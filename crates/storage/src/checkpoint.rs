@@ -48,7 +48,7 @@ pub(super) struct CheckpointDraft {
     /// The CRC32C of the state written so far.
     crc: u32,
     /// Bytes of state written so far, without the header.
-    bytes: u64,
+    state_bytes: u64,
     /// Bytes written since the last sync.
     unsynced_bytes: u64,
 }
@@ -57,21 +57,22 @@ impl CheckpointDraft {
     /// Begins a checkpoint for the directory `dir`.
     pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(DRAFT_FILE);
-        let writing = |act| DiskError::writing(act, &path, 0);
+        let writing = |act| DiskError::io_needing_space(act, &path, 0);
         let mut temporary_file =
             Replacement::begin(&dir.join(FILE_NAME), &path).map_err(writing("create"))?;
         // The checksum is not known yet. `finish` overwrites this header.
         temporary_file.file.write_all(&encode_header(0)).map_err(writing("write"))?;
-        Ok(Self { temporary_file, crc: 0, bytes: 0, unsynced_bytes: 0 })
+        Ok(Self { temporary_file, crc: 0, state_bytes: 0, unsynced_bytes: 0 })
     }
 
     /// Appends the next part of the encoded state.
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.crc = crc32c::crc32c_append(self.crc, bytes);
-        self.bytes += length;
+        self.state_bytes += length;
         self.unsynced_bytes += length;
-        let writing = |act| DiskError::writing(act, self.temporary_file.path(), self.bytes);
+        let writing =
+            |act| DiskError::io_needing_space(act, self.temporary_file.path(), self.state_bytes);
         (&self.temporary_file.file).write_all(bytes).map_err(writing("write"))?;
         if self.unsynced_bytes >= SYNC_INTERVAL_BYTES {
             self.unsynced_bytes = 0;
@@ -84,7 +85,7 @@ impl CheckpointDraft {
     /// given, also stores the new checkpoint as a snapshot at that path.
     pub(super) fn finish(self, dir: &Path, snapshot: Option<&Path>) -> Result<(), DiskError> {
         let path = self.temporary_file.path().to_owned();
-        let writing = |act| DiskError::writing(act, &path, self.bytes);
+        let writing = |act| DiskError::io_needing_space(act, &path, self.state_bytes);
         self.temporary_file
             .file
             .write_all_at(&encode_header(self.crc), 0)
@@ -211,11 +212,11 @@ pub(super) mod tests {
             succession: None,
             machines: None,
         };
-        let mut log = StateMachine::new(LIMITS);
-        let entries: Vec<_> = (0..slots).map(|_| deliver(&mut log)).collect();
+        let mut state_machine = StateMachine::new(LIMITS);
+        let entries: Vec<_> = (0..slots).map(|_| deliver(&mut state_machine)).collect();
         let (mut store, _) = store.keep_epoch(epoch).unwrap().append(&entries).unwrap();
-        store.save(&mut directory, &log.snapshot(), Retention::default(), 1).unwrap();
-        log
+        store.save(&mut directory, &state_machine.snapshot(), Retention::default(), 1).unwrap();
+        state_machine
     }
 
     fn read(dir: &Path) -> Option<StateMachine> {
@@ -226,11 +227,11 @@ pub(super) mod tests {
     fn a_checkpoint_reads_back_and_is_replaced_completely() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(dir.path()), None);
-        let log = save(dir.path(), 3);
-        assert_eq!(read(dir.path()), Some(log.clone()));
+        let state_machine = save(dir.path(), 3);
+        assert_eq!(read(dir.path()), Some(state_machine.clone()));
         // A crash before the rename leaves a temporary file, which is ignored.
         fs::write(dir.path().join("checkpoint.tmp"), b"torn").unwrap();
-        assert_eq!(read(dir.path()), Some(log));
+        assert_eq!(read(dir.path()), Some(state_machine));
     }
 
     #[test]

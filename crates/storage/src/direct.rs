@@ -55,11 +55,11 @@ pub(super) struct Writer {
 /// starts where those zeros began.
 struct AlignedBuffer {
     /// The block size in bytes.
-    block: usize,
+    block_bytes: usize,
     /// The allocation, with one extra block so that the buffer can start at an aligned address.
     memory: Box<[u8]>,
     /// The file offset that corresponds to the start of the buffer.
-    start: u64,
+    file_offset: u64,
     /// How many bytes at the start of the buffer match the file's contents.
     valid_bytes: usize,
 }
@@ -187,15 +187,15 @@ impl Writer {
 }
 
 impl AlignedBuffer {
-    fn new(block: usize) -> Self {
+    fn new(block_bytes: usize) -> Self {
         // Pages of this zeroed allocation take no physical memory until they are used.
-        let memory = vec![0; BUFFER_BYTES + block].into_boxed_slice();
-        Self { block, memory, start: 0, valid_bytes: 0 }
+        let memory = vec![0; BUFFER_BYTES + block_bytes].into_boxed_slice();
+        Self { block_bytes, memory, file_offset: 0, valid_bytes: 0 }
     }
 
     /// Copies `batch` into the buffer and writes it at `offset`, in whole blocks.
     fn write(&mut self, file: &File, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
-        let start = offset - offset % to_u64(self.block);
+        let start = offset - offset % to_u64(self.block_bytes);
         let mut end = usize::try_from(offset - start).map_err(io::Error::other)?;
         self.move_to_file_offset(file, start, end)?;
         for mut part in batch.iter().copied() {
@@ -203,7 +203,11 @@ impl AlignedBuffer {
                 if end == BUFFER_BYTES {
                     self.write_buffered_blocks(file, end)?;
                     end = 0;
-                    self.move_to_file_offset(file, self.start + to_u64(self.valid_bytes), end)?;
+                    self.move_to_file_offset(
+                        file,
+                        self.file_offset + to_u64(self.valid_bytes),
+                        end,
+                    )?;
                 }
                 let (chunk, rest) = part.split_at(part.len().min(BUFFER_BYTES - end));
                 self.aligned_prefix(end + chunk.len()).split_at_mut(end).1.copy_from_slice(chunk);
@@ -217,18 +221,18 @@ impl AlignedBuffer {
     /// Moves the buffer to the file offset `start`, and fills its first `head` bytes with the
     /// file's contents. Reads from the file only if those bytes are not buffered already.
     fn move_to_file_offset(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
-        let block = self.block;
+        let block_bytes = self.block_bytes;
         let offset_in_buffer =
-            start.checked_sub(self.start).and_then(|skipped| usize::try_from(skipped).ok());
+            start.checked_sub(self.file_offset).and_then(|skipped| usize::try_from(skipped).ok());
         match offset_in_buffer.filter(|skipped| skipped.saturating_add(head) <= self.valid_bytes) {
             Some(skipped) => self.aligned_prefix(skipped + head).copy_within(skipped.., 0),
             None if head > 0 => {
                 self.valid_bytes = 0;
-                file.read_exact_at(self.aligned_prefix(block), start)?;
+                file.read_exact_at(self.aligned_prefix(block_bytes), start)?;
             }
             None => {}
         }
-        self.start = start;
+        self.file_offset = start;
         self.valid_bytes = head;
         Ok(())
     }
@@ -236,31 +240,31 @@ impl AlignedBuffer {
     /// Writes the first `end` bytes of the buffer to the file, padded with zeros to a whole block.
     /// Then moves the last two blocks to the front of the buffer.
     fn write_buffered_blocks(&mut self, file: &File, end: usize) -> io::Result<()> {
-        let block = self.block;
-        let start = self.start;
-        let buffer = self.aligned_prefix(end.next_multiple_of(block));
+        let block_bytes = self.block_bytes;
+        let start = self.file_offset;
+        let buffer = self.aligned_prefix(end.next_multiple_of(block_bytes));
         buffer.split_at_mut(end).1.fill(0);
         file.write_all_at(buffer, start)?;
-        let dropped_bytes = (end - end % block).saturating_sub(block);
+        let dropped_bytes = (end - end % block_bytes).saturating_sub(block_bytes);
         buffer.copy_within(dropped_bytes.., 0);
-        self.start += to_u64(dropped_bytes);
+        self.file_offset += to_u64(dropped_bytes);
         self.valid_bytes = end - dropped_bytes;
         Ok(())
     }
 
     /// Returns the first `length` bytes of the aligned buffer.
     fn aligned_prefix(&mut self, length: usize) -> &mut [u8] {
-        let unaligned = self.memory.as_ptr().align_offset(self.block);
+        let unaligned = self.memory.as_ptr().align_offset(self.block_bytes);
         self.memory.split_at_mut(unaligned).1.split_at_mut(length).0
     }
 }
 
 impl fmt::Debug for AlignedBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { block, start, valid_bytes, .. } = self;
+        let Self { block_bytes, file_offset, valid_bytes, .. } = self;
         f.debug_struct("AlignedBuffer")
-            .field("block", block)
-            .field("start", start)
+            .field("block", block_bytes)
+            .field("start", file_offset)
             .field("valid_bytes", valid_bytes)
             .finish_non_exhaustive()
     }

@@ -48,7 +48,7 @@ pub struct Directory {
     pub(super) draft: Option<CheckpointDraft>,
     /// Whether a learner's only snapshot may stay a hard link to the checkpoint. Normally the link
     /// is replaced with a real copy, so that one bad sector cannot destroy both files.
-    pub(super) keeps_snapshot_as_hard_link: bool,
+    pub(super) allows_hard_linked_snapshot: bool,
     /// The locked lock file, which keeps other processes out of the directory.
     lock: Arc<File>,
 }
@@ -115,7 +115,7 @@ impl Directory {
             is_new,
             reader,
             draft: None,
-            keeps_snapshot_as_hard_link: false,
+            allows_hard_linked_snapshot: false,
             lock,
         })
     }
@@ -210,7 +210,7 @@ impl Directory {
     /// The snapshots in this directory.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
-        Snapshots::of(&self.path)
+        Snapshots::in_node_directory(&self.path)
     }
 
     /// Completes the opening of a learner's `log`, which must just have been opened on this
@@ -248,7 +248,7 @@ pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskEr
         Err(error) => error,
     };
     tracing::warn!(%error, "cannot read the checkpoint; replaying more of the log instead");
-    let snapshots = Snapshots::of(dir);
+    let snapshots = Snapshots::in_node_directory(dir);
     Ok(snapshots.all()?.iter().rev().find_map(|cut| snapshots.load(*cut).ok().flatten()))
 }
 

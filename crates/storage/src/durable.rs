@@ -207,7 +207,7 @@ fn replace_with(
     parts: &[&[u8]],
 ) -> Result<(), DiskError> {
     let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
-    let writing = |act| DiskError::writing(act, target, bytes);
+    let writing = |act| DiskError::io_needing_space(act, target, bytes);
     let mut new = begin(target).map_err(writing("create"))?;
     parts.iter().try_for_each(|part| new.file.write_all(part)).map_err(writing("write"))?;
     new.sync().map_err(writing("sync"))?.rename().map_err(writing("rename"))?;
@@ -229,7 +229,7 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     make_directory(parent)?;
-    fs::create_dir(path).map_err(DiskError::writing("create the directory", path, 0))?;
+    fs::create_dir(path).map_err(DiskError::io_needing_space("create the directory", path, 0))?;
     sync_directory(parent)
 }
 

@@ -106,7 +106,7 @@ impl DiskError {
 
     /// Like [`DiskError::io`], for an operation that needs `bytes` bytes of free space. Reports a
     /// full disk as [`DiskError::Full`].
-    pub(super) fn writing<E: Into<io::Error>>(
+    pub(super) fn io_needing_space<E: Into<io::Error>>(
         act: &'static str,
         path: &Path,
         bytes: u64,

@@ -24,19 +24,19 @@ pub(super) fn ballot() -> Ballot {
 
 /// Delivers the next slot. Slot 1 opens a session. Each later slot writes two values, with the slot
 /// number as its idempotency key.
-pub(super) fn deliver(log: &mut StateMachine) -> Entry {
-    let number = log.slot().next().get();
-    let delivered = deliver_as(log, number, number);
+pub(super) fn deliver(state_machine: &mut StateMachine) -> Entry {
+    let number = state_machine.slot().next().get();
+    let delivered = deliver_as(state_machine, number, number);
     Entry { delivered, at_ms: 1_000 + number }
 }
 
 /// Repeats the write of slot `first` as a new command with the same idempotency key, and returns
 /// the outcome.
-pub(super) fn repeat_write(log: &mut StateMachine, first: u64) -> Outcome {
-    deliver_as(log, first, 1_000).deliveries[0].outcome
+pub(super) fn repeat_write(state_machine: &mut StateMachine, first: u64) -> Outcome {
+    deliver_as(state_machine, first, 1_000).deliveries[0].outcome
 }
 
-fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
+fn deliver_as(state_machine: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
     let values = vec![Bytes::from(format!("[{number}]")), Bytes::from_static(b"\"again\"")];
     let key = Some(IdempotencyKey(number.into()));
     let command = Command {
@@ -45,13 +45,13 @@ fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
         origin: node(9),
         operation: if number == 1 { Operation::Open } else { Operation::Write { key, values } },
     };
-    log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap()
+    state_machine.deliver(state_machine.slot().next(), ballot(), Batch::of(&[command])).unwrap()
 }
 
 /// Returns a backup of `slots` slots, and the state that it contains.
 pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
-    let mut log = StateMachine::new(LIMITS);
-    let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut log)).collect();
+    let mut state_machine = StateMachine::new(LIMITS);
+    let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut state_machine)).collect();
     let epoch = Epoch {
         cluster: "old".to_owned(),
         acceptors: [(AcceptorId(node(4)), StorageId(Uuid::from_u128(4)))].into(),
@@ -60,14 +60,14 @@ pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
         succession: None,
         machines: None,
     };
-    let slot = log.slot();
-    let index = log.index();
-    let format = log.format();
-    let hash = log.hash();
+    let slot = state_machine.slot();
+    let index = state_machine.index();
+    let format = state_machine.format();
+    let hash = state_machine.hash();
     let mut bytes = Contents { epoch, slot, index, format, hash }.to_bytes();
     for chunk in entries.chunks(3) {
         bytes.extend(slots_part(chunk.iter().map(StoredEntry::from).collect()));
     }
     bytes.extend(end_part());
-    (bytes, log)
+    (bytes, state_machine)
 }

@@ -209,7 +209,7 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
     if is_other_format && !serde_json::from_slice(&text).is_ok_and(is_only_format_corrupt) {
         return None;
     }
-    let (reader, segments) = Reader::of(dir).ok()?;
+    let (reader, segments) = Reader::open_in(dir).ok()?;
     let (role, storage, epoch) =
         match newest_summary(&reader, &Vec::from_iter(segments)).ok()?.ok()? {
             Some(Summary::Acceptor { storage, epoch, .. }) => {

@@ -29,7 +29,7 @@ pub struct Incoming {
     /// The path that the file had before it was unlinked, for error messages.
     path: PathBuf,
     /// Bytes received so far.
-    bytes: u64,
+    received_bytes: u64,
     /// Bytes received since the last sync.
     unsynced_bytes: u64,
     /// A byte range of the incoming data that the learner does not need. `add` does not write a
@@ -47,12 +47,12 @@ impl Incoming {
     pub fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(TEMPORARY_FILE_NAME);
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
-        let file = file.map_err(DiskError::writing("create", &path, 0))?;
+        let file = file.map_err(DiskError::io_needing_space("create", &path, 0))?;
         remove(&path).map_err(DiskError::io("remove", &path))?;
         Ok(Self {
             file,
             path,
-            bytes: 0,
+            received_bytes: 0,
             unsynced_bytes: 0,
             skipped_range: 0..0,
             freed_before_offset: Cell::new(0),
@@ -61,7 +61,7 @@ impl Incoming {
 
     /// How many bytes have arrived.
     pub const fn bytes(&self) -> u64 {
-        self.bytes
+        self.received_bytes
     }
 
     /// Appends the next part.
@@ -70,11 +70,13 @@ impl Incoming {
     /// When the disk fails, or is full.
     pub fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
-        let writing = |act| DiskError::writing(act, &self.path, length);
-        if self.bytes < self.skipped_range.start || self.bytes + length > self.skipped_range.end {
-            self.file.write_all_at(part, self.bytes).map_err(writing("write"))?;
+        let writing = |act| DiskError::io_needing_space(act, &self.path, length);
+        if self.received_bytes < self.skipped_range.start
+            || self.received_bytes + length > self.skipped_range.end
+        {
+            self.file.write_all_at(part, self.received_bytes).map_err(writing("write"))?;
         }
-        self.bytes += length;
+        self.received_bytes += length;
         self.unsynced_bytes += length;
         // The file need not be durable, but sync it regularly anyway. If the kernel wrote it back
         // all at once, that would delay the syncs, and so the votes, of an acceptor on the same
@@ -88,7 +90,7 @@ impl Incoming {
 
     /// Returns whether the file system can punch holes, which `free_before` needs to free space.
     pub fn can_shrink(&self) -> bool {
-        self.punch_hole(self.bytes..self.bytes + 1)
+        self.punch_hole(self.received_bytes..self.received_bytes + 1)
     }
 
     /// Frees the disk space of the bytes before `offset`. The caller must not read them again.
@@ -110,7 +112,8 @@ impl Incoming {
     /// # Errors
     /// When the disk fails.
     pub fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
-        let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let left =
+            usize::try_from(self.received_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(length)];
         self.file.read_exact_at(&mut bytes, offset).map_err(DiskError::io("read", &self.path))?;
         Ok(bytes.into())

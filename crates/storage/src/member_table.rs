@@ -117,6 +117,7 @@ pub fn has_data(data_dir: &Path, number: u64) -> bool {
     })
 }
 
+/// Returns the CRC32C of `json`, as eight hexadecimal digits.
 fn checksum(json: &str) -> String {
     format!("{:08x}", crc32c::crc32c(json.as_bytes()))
 }

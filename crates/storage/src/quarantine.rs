@@ -114,8 +114,11 @@ impl LogDirectory for Directory {
         let volumes = value_files::lengths_by_number(&quarantine_dir)?
             .into_keys()
             .map(ValueFile::generation_of);
-        let snapshots =
-            Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
+        let snapshots = Snapshots::in_node_directory(&quarantine_dir)
+            .all()?
+            .into_iter()
+            .rev()
+            .map(FileId::Snapshot);
         // Move the checkpoint and the snapshots last. Until one of them is back,
         // `has_quarantined_state` stays true, so the next start resumes the move after a crash.
         let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
@@ -150,16 +153,16 @@ impl LogDirectory for Directory {
 /// later than `slot`. The keys of the key-value store are not loaded.
 #[must_use]
 pub fn quarantined_snapshot(dir: &Path, slot: Slot) -> Option<Checkpoint> {
-    let snapshots = Snapshots::of(&dir.join(DAMAGED_FOLDER));
+    let snapshots = Snapshots::in_node_directory(&dir.join(DAMAGED_FOLDER));
     let newest = snapshots.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
-    snapshots.open(newest).ok()?.without_keys().ok()
+    snapshots.open(newest).ok()?.load_without_keys().ok()
 }
 
 /// Returns whether the learner in `dir` can get its state back from quarantine. That is the case if
 /// it has neither a checkpoint nor a snapshot, but a quarantined one has become readable again.
 pub fn has_quarantined_state(dir: &Path) -> bool {
     let quarantine_dir = dir.join(DAMAGED_FOLDER);
-    let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
+    let snapshots = |dir| Snapshots::in_node_directory(dir).all().unwrap_or_default();
     let mut states =
         snapshots(&quarantine_dir).into_iter().map(FileId::Snapshot).chain([FileId::Checkpoint]);
     !checkpoint::has_checkpoint(dir)
@@ -175,7 +178,7 @@ pub(super) fn link_into_quarantine(dir: &Path, file: Generation) -> Result<(), D
     let exists = from.try_exists().map_err(DiskError::io("find", &from))?;
     let Some(folder) = to.parent().filter(|_| exists) else { return Ok(()) };
     make_directory(folder)?;
-    link_or_copy(&from, &to).map_err(DiskError::writing("copy", &from, 0))?;
+    link_or_copy(&from, &to).map_err(DiskError::io_needing_space("copy", &from, 0))?;
     sync_directory(folder)
 }
 
@@ -252,7 +255,7 @@ pub(super) fn rename_durably(from: &Path, to: &Path) -> Result<(), DiskError> {
         return Ok(());
     };
     make_directory(new_parent)?;
-    fs::rename(from, to).map_err(DiskError::writing("move", from, 0))?;
+    fs::rename(from, to).map_err(DiskError::io_needing_space("move", from, 0))?;
     // Sync the new name before the removal of the old one, so that a crash cannot lose both.
     sync_directory(new_parent)?;
     sync_directory(old_parent)

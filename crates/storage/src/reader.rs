@@ -62,7 +62,7 @@ impl Reader {
 
     /// Creates a reader for the node's directory `parent`, and lists the segments there, if any.
     /// Evicts the segments from the page cache, but modifies nothing.
-    pub(super) fn of(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
+    pub(super) fn open_in(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
         let dir = parent.join(DIRECTORY);
         let live = list_segments(&dir)?;
         evict_from_page_cache(&dir, &live, None)?;
@@ -105,7 +105,7 @@ impl Reader {
     }
 
     /// Closes the cached file of each segment for which `is_gone` returns true.
-    pub(super) fn close(&self, is_gone: impl Fn(Generation) -> bool) {
+    pub(super) fn close_cached_files_if(&self, is_gone: impl Fn(Generation) -> bool) {
         self.lock_files().retain(|generation, _| !is_gone(*generation));
     }
 
@@ -134,8 +134,8 @@ impl Reader {
     fn open_or_get_cached(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
         if ValueFile::number_of(generation).is_some() {
             // Do not cache the handle of a value file, as is done for segments. A value file is
-            // deleted without a call to `close`, and an open handle would keep its disk space in
-            // use.
+            // deleted without a call to `close_cached_files_if`, and an open handle would keep its
+            // disk space in use.
             let path = uncached::path_of(&self.dir, FileId::Log(generation));
             let file = File::open(&path).map_err(DiskError::io("open", &path))?;
             let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();

@@ -128,7 +128,7 @@ pub struct Survivors {
     /// The header of the backup.
     contents: Contents,
     /// The learners whose logs are read, in slot order, each with the last slot taken from it.
-    logs: Vec<(SurvivingLearner, Slot)>,
+    learners_to_read: Vec<(SurvivingLearner, Slot)>,
     /// The entries that no learner has, which were recovered from the acceptors' votes. If the
     /// operator asked to skip list indices, the first entry does that.
     undelivered: Vec<Entry>,
@@ -175,7 +175,7 @@ impl Survivors {
             acceptors.iter().flat_map(SurvivingAcceptor::states).map(Acceptor::trimmed_slot).min();
         let is_stranded = learners
             .iter()
-            .map(|learner| learner.log.slot())
+            .map(|learner| learner.state_machine.slot())
             .max()
             .is_some_and(|slot| Some(slot) < trimmed);
         let paths = learners.iter().map(|it| &it.path).chain(acceptors.iter().map(|it| &it.path));
@@ -191,16 +191,17 @@ impl Survivors {
         }
         let names = learners
             .iter()
-            .map(|learner| (directory_name(&learner.path), learner.log.index()))
+            .map(|learner| (directory_name(&learner.path), learner.state_machine.index()))
             .collect();
         let ends = learners.iter().map(|learner| (&learner.path, learner.torn));
         let ends = ends.chain(acceptors.iter().map(|acceptor| (&acceptor.path, acceptor.torn)));
         let torn = ends.filter_map(|(path, torn)| Some((directory_name(path), torn?))).collect();
-        let logs = choose_covering_logs(learners);
-        let mut log = logs
-            .last()
-            .map_or_else(|| StateMachine::new(epoch.limits), |(learner, _)| learner.log.clone());
-        let delivered = log.index();
+        let learners_to_read = choose_covering_logs(learners);
+        let mut state_machine = learners_to_read.last().map_or_else(
+            || StateMachine::new(epoch.limits),
+            |(learner, _)| learner.state_machine.clone(),
+        );
+        let delivered = state_machine.index();
         if let Some(to) = skip_to.filter(|to| *to <= delivered) {
             return Err(SurvivorsError::Behind { newest: delivered, to });
         }
@@ -209,7 +210,7 @@ impl Survivors {
             votes.add(acceptor.id, std::mem::take(&mut acceptor.records));
         }
         let Recovered { entries: undelivered, last, without_quorum, left_out } =
-            votes.continue_log(&mut log, skip_to, now_ms)?;
+            votes.continue_log(&mut state_machine, skip_to, now_ms)?;
         if last == Slot::ZERO {
             return Err(SurvivorsError::Nothing);
         }
@@ -219,18 +220,18 @@ impl Survivors {
             missing: missing.into_keys().collect(),
             torn,
             damaged,
-            keys: log.store().clone(),
+            keys: state_machine.store().clone(),
             delivered,
             left_out,
             without_quorum,
             contents: Contents {
                 epoch,
-                slot: log.slot(),
-                index: log.index(),
-                format: log.format(),
-                hash: log.hash(),
+                slot: state_machine.slot(),
+                index: state_machine.index(),
+                format: state_machine.format(),
+                hash: state_machine.hash(),
             },
-            logs,
+            learners_to_read,
             undelivered,
             _acceptors: acceptors,
         })
@@ -245,7 +246,7 @@ impl Survivors {
     /// The index of the oldest recovered value.
     #[must_use]
     pub fn oldest(&self) -> Index {
-        self.logs.first().map_or(Index::FIRST, |(log, _)| log.oldest_index())
+        self.learners_to_read.first().map_or(Index::FIRST, |(learner, _)| learner.oldest_index())
     }
 
     /// Returns all recovered data as a backup, which reads the directories on demand.
@@ -255,27 +256,32 @@ impl Survivors {
     pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
         let unread_part_bytes = self.contents.to_bytes();
         let mut snapshot = None;
-        if let Some((log, _)) = self.logs.first()
-            && let Some(cut) = log.first_usable_cut
+        if let Some((learner, _)) = self.learners_to_read.first()
+            && let Some(cut) = learner.first_usable_cut
         {
-            let opened = log.snapshots.open(cut).map_err(|error| read_error(&log.path, &error))?;
+            let opened =
+                learner.snapshots.open(cut).map_err(|error| read_error(&learner.path, &error))?;
             snapshot = Some(opened);
         }
-        let mut logs = VecDeque::new();
-        let mut next =
-            self.logs.first().map_or(Slot::ZERO, |(log, _)| log.first_usable_cut_slot()).next();
-        for (log, last) in self.logs {
-            let mark = log.marks.iter().rev().find(|mark| mark.slot <= next).copied();
-            let values = if logs.is_empty() { log.old_value_ranges() } else { Vec::new() };
+        let mut remaining_learners = VecDeque::new();
+        let mut next = self
+            .learners_to_read
+            .first()
+            .map_or(Slot::ZERO, |(learner, _)| learner.first_usable_cut_slot())
+            .next();
+        for (learner, last) in self.learners_to_read {
+            let mark = learner.marks.iter().rev().find(|mark| mark.slot <= next).copied();
+            let values =
+                if remaining_learners.is_empty() { learner.old_value_ranges() } else { Vec::new() };
             let parts = PartsLeft::new(next, last, mark).after(snapshot.take());
             let parts = parts.with_values(values);
-            logs.push_back((log, parts));
+            remaining_learners.push_back((learner, parts));
             next = last.next();
         }
         let undelivered = self.undelivered.into_iter();
         Backup::open(BackupStream {
             unread_part_bytes: unread_part_bytes.into(),
-            logs,
+            remaining_learners,
             undelivered,
             is_finished: false,
         })
@@ -336,7 +342,7 @@ fn newest_epoch_of_same_cluster(
 /// Chooses the learners whose logs together cover the longest range, up to the highest delivered
 /// slot. Returns them in slot order, each with the last slot to take from it.
 fn choose_covering_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
-    let last = learners.iter().map(|it| it.log.slot()).max();
+    let last = learners.iter().map(|it| it.state_machine.slot()).max();
     // Rank the learners by their oldest value first, and only then by their first slot. A learner
     // can keep the values after it has deleted their slots. So a learner whose log begins later may
     // still have older values.
@@ -351,7 +357,7 @@ fn choose_covering_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLe
             let is_older = |(next, last): &(SurvivingLearner, Slot)| {
                 oldest_data(learner) < oldest_data(next) && learner.first_usable_cut_slot() <= *last
             };
-            learner.log.slot() >= through && order.last().is_none_or(is_older)
+            learner.state_machine.slot() >= through && order.last().is_none_or(is_older)
         };
         let found = learners.iter().enumerate().filter(|(_, learner)| extends_range(learner));
         let Some((position, _)) = found.min_by_key(|(_, learner)| oldest_data(learner)) else {
@@ -383,7 +389,7 @@ struct BackupStream {
     /// The unread bytes of the current part.
     unread_part_bytes: Bytes,
     /// The learners' logs that remain to be read, each with its read position.
-    logs: VecDeque<(SurvivingLearner, PartsLeft)>,
+    remaining_learners: VecDeque<(SurvivingLearner, PartsLeft)>,
     /// The remaining entries that were recovered from the acceptors' votes. They follow the logs.
     undelivered: vec::IntoIter<Entry>,
     /// Whether the last part, which marks the end of the backup, has been built.
@@ -394,13 +400,13 @@ impl BackupStream {
     /// Builds the next part of the backup. The learners' logs come first, then the entries from the
     /// acceptors' votes, and last the part that marks the end.
     fn next_part(&mut self) -> io::Result<Vec<u8>> {
-        while let Some((log, parts)) = self.logs.front_mut() {
+        while let Some((learner, parts)) = self.remaining_learners.front_mut() {
             if let Some(part) =
-                parts.read(&log.reader).map_err(|error| read_error(&log.path, &error))?
+                parts.read(&learner.reader).map_err(|error| read_error(&learner.path, &error))?
             {
                 return Ok(part);
             }
-            self.logs.pop_front();
+            self.remaining_learners.pop_front();
         }
         let entries = self.undelivered.by_ref().take(SLOTS_PER_PART);
         let entries: Vec<StoredEntry> = entries.map(|entry| StoredEntry::from(&entry)).collect();
@@ -447,8 +453,8 @@ mod tests {
     impl OldCluster {
         fn with(slots: usize) -> Self {
             let dir = tempfile::tempdir().unwrap();
-            let mut log = StateMachine::new(LIMITS);
-            let entries = (0..slots).map(|_| deliver(&mut log)).collect();
+            let mut state_machine = StateMachine::new(LIMITS);
+            let entries = (0..slots).map(|_| deliver(&mut state_machine)).collect();
             let mut acceptors = Vec::new();
             for id in 4..=6 {
                 let directory = open(dir.path(), id, Role::Acceptor);
@@ -466,13 +472,13 @@ mod tests {
         }
 
         /// Returns the state after the first `slots` slots.
-        fn log(&self, slots: usize) -> StateMachine {
-            let mut log = StateMachine::new(LIMITS);
+        fn state_machine(&self, slots: usize) -> StateMachine {
+            let mut state_machine = StateMachine::new(LIMITS);
             for entry in &self.entries[..slots] {
                 let (slot, batch) = (entry.delivered.slot, entry.delivered.batch.clone());
-                log.deliver(slot, entry.delivered.ballot, batch).unwrap();
+                state_machine.deliver(slot, entry.delivered.ballot, batch).unwrap();
             }
-            log
+            state_machine
         }
 
         /// Gives a learner the slots after `deleted` through `last`.
@@ -492,7 +498,9 @@ mod tests {
                     packer.add(&mut directory, &StoredEntry::from(entry)).unwrap();
                 }
                 store.expect_restore(packer.finish(&mut directory).unwrap());
-                store = store.restore(&mut directory, &self.log(deleted).snapshot(), 7).unwrap();
+                store = store
+                    .restore(&mut directory, &self.state_machine(deleted).snapshot(), 7)
+                    .unwrap();
             }
             let (before, newest) = self.entries[deleted..last].split_at(last - deleted - 1);
             let (store, _) = store.append(before).unwrap();
@@ -605,19 +613,19 @@ mod tests {
         }
         let found = old.find().unwrap();
         let names = [("learner7", 5), ("learner8", 8)];
-        let names = names.map(|(name, slots)| (name.to_owned(), old.log(slots).index()));
+        let names = names.map(|(name, slots)| (name.to_owned(), old.state_machine(slots).index()));
         assert_eq!(found.learners, names);
         assert_eq!((found.acceptors, found.left_out), ((1, 3), 2));
-        assert_eq!((found.delivered, found.oldest()), (old.log(8).index(), Index::FIRST));
-        assert_eq!(found.contents().index, old.log(10).index());
-        assert_eq!(read_all(found), (Index::FIRST, old.log(10)));
+        assert_eq!((found.delivered, found.oldest()), (old.state_machine(8).index(), Index::FIRST));
+        assert_eq!(found.contents().index, old.state_machine(10).index());
+        assert_eq!(read_all(found), (Index::FIRST, old.state_machine(10)));
 
         // Without learner 7, which has the oldest slots, the values begin where learner 8 begins.
         old.lose("learner7");
         let found = old.find().unwrap();
-        let first = old.log(3).index().next();
+        let first = old.state_machine(3).index().next();
         assert_eq!(found.oldest(), first);
-        assert_eq!(read_all(found), (first, old.log(10)));
+        assert_eq!(read_all(found), (first, old.state_machine(10)));
     }
 
     #[test]
@@ -630,7 +638,7 @@ mod tests {
         }
         let found = old.find().unwrap();
         assert_eq!(found.oldest(), Index::FIRST);
-        assert_eq!(read_all(found), (Index::FIRST, old.log(12)));
+        assert_eq!(read_all(found), (Index::FIRST, old.state_machine(12)));
     }
 
     #[test]
@@ -641,9 +649,14 @@ mod tests {
         let first = fs::read_dir(path.join("snapshots")).unwrap().next().unwrap().unwrap().path();
         {
             let mut directory = open(old.dir.path(), 7, Role::Learner);
-            let cut = Cut { slot: Slot::new(9), index: old.log(9).index(), segment: 2, at_ms: 8 };
+            let cut = Cut {
+                slot: Slot::new(9),
+                index: old.state_machine(9).index(),
+                segment: 2,
+                at_ms: 8,
+            };
             directory.begin_checkpoint().unwrap();
-            for part in snapshot_parts(&old.epoch, &old.log(9).snapshot()) {
+            for part in snapshot_parts(&old.epoch, &old.state_machine(9).snapshot()) {
                 directory.add_to_checkpoint(&part).unwrap();
             }
             // Only the snapshot is wanted, and not this checkpoint.
@@ -656,7 +669,7 @@ mod tests {
         for lost in ["acceptor4", "acceptor5", "acceptor6"] {
             old.lose(lost);
         }
-        assert_eq!(read_all(old.find().unwrap()), (Index::FIRST, old.log(12)));
+        assert_eq!(read_all(old.find().unwrap()), (Index::FIRST, old.state_machine(12)));
     }
 
     #[test]
@@ -672,7 +685,7 @@ mod tests {
         old.lose("acceptor6");
         let found = old.find().unwrap();
         assert_eq!((found.delivered, found.acceptors), (Index::ZERO, (2, 5)));
-        assert_eq!(read_all(found), (Index::FIRST, old.log(2)));
+        assert_eq!(read_all(found), (Index::FIRST, old.state_machine(2)));
     }
 
     #[test]
@@ -683,12 +696,15 @@ mod tests {
         for lost in ["acceptor5", "acceptor6"] {
             old.lose(lost);
         }
-        let delivered = old.log(8).index();
+        let delivered = old.state_machine(8).index();
         let found = old.find_after(Some(1000)).unwrap();
         assert_eq!((found.delivered, found.left_out), (delivered, 0));
-        let (_, log) = restore_and_load(found);
+        let (_, state_machine) = restore_and_load(found);
         // Each slot has two values.
-        assert_eq!((log.index(), log.count()), (Index::new(1003), old.log(10).count()));
+        assert_eq!(
+            (state_machine.index(), state_machine.count()),
+            (Index::new(1003), old.state_machine(10).count())
+        );
 
         let behind = old.find_after(Some(delivered.get())).unwrap_err();
         assert!(matches!(behind, SurvivorsError::Behind { .. }), "{behind}");
@@ -696,8 +712,8 @@ mod tests {
         // Recoveries that skip to different indices must produce different epochs.
         old.lose("acceptor4");
         let begin_at = |to| restore_and_load(old.find_after(Some(to)).unwrap());
-        let ((one, log), (other, _)) = (begin_at(1000), begin_at(2000));
-        assert_eq!(log.index(), Index::new(999));
+        let ((one, state_machine), (other, _)) = (begin_at(1000), begin_at(2000));
+        assert_eq!(state_machine.index(), Index::new(999));
         assert_eq!(begin_at(1000).0, one);
         assert_ne!(other, one);
     }
@@ -720,7 +736,7 @@ mod tests {
         let found = old.find().unwrap();
         let torn: Vec<&str> = found.torn.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(torn, ["learner7", "acceptor4"]);
-        assert_eq!(read_all(found).1, old.log(5));
+        assert_eq!(read_all(found).1, old.state_machine(5));
         assert!(files(old.dir.path()) == before, "a file was changed, created or deleted");
     }
 

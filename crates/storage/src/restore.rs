@@ -289,18 +289,21 @@ mod tests {
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
         let opened = LogFile::open(directory.storage_id(), segments, checkpoint);
-        let (epoch, log) = opened.unwrap().1.state.unwrap();
-        (dir, epoch, log)
+        let (epoch, state_machine) = opened.unwrap().1.state.unwrap();
+        (dir, epoch, state_machine)
     }
 
     #[test]
     fn a_learner_has_everything_after_a_restore() {
-        let (bytes, log) = backup_of(8);
+        let (bytes, state_machine) = backup_of(8);
         let keep = Continuation { skip_to: None, keeps_revisions: true };
         let (_dir, epoch, found) = restored_with(&bytes, keep);
-        assert_eq!(found, log);
+        assert_eq!(found, state_machine);
         assert!(!epoch.has_members());
-        assert_eq!((epoch.cluster.as_str(), epoch.number(), epoch.seal()), ("new", 1, log.slot()));
+        assert_eq!(
+            (epoch.cluster.as_str(), epoch.number(), epoch.seal()),
+            ("new", 1, state_machine.slot())
+        );
         assert_eq!(Jump::of(&epoch), None);
         assert_eq!(restored_with(&bytes, keep).1, epoch, "all learners can be restored");
         assert_ne!(restored_with(&backup_of(9).0, keep).1, epoch);
@@ -308,9 +311,9 @@ mod tests {
 
     #[test]
     fn all_learners_that_get_a_backup_ask_for_the_same_jump() {
-        let (bytes, log) = backup_of(8);
+        let (bytes, state_machine) = backup_of(8);
         let (_dir, epoch, found) = restored(&bytes, None);
-        assert_eq!((found.index(), found.hash()), (log.index(), log.hash()));
+        assert_eq!((found.index(), found.hash()), (state_machine.index(), state_machine.hash()));
         assert_eq!(found.store().compacted(), Revision::new(1_000_000_001));
         assert_eq!(Jump::of(&epoch), Some((found.slot().next(), found.jump())));
         assert_eq!(restored(&bytes, None).1, epoch);
@@ -318,19 +321,22 @@ mod tests {
 
     #[test]
     fn indices_can_be_skipped_while_the_revisions_stay() {
-        let (bytes, log) = backup_of(8);
+        let (bytes, state_machine) = backup_of(8);
         let keep = Continuation { skip_to: Some(Index::new(900)), keeps_revisions: true };
         let (_dir, epoch, found) = restored_with(&bytes, keep);
-        assert_eq!((found.index(), found.store()), (Index::new(899), log.store()));
+        assert_eq!((found.index(), found.store()), (Index::new(899), state_machine.store()));
         assert_eq!((epoch.seal(), Jump::of(&epoch)), (found.slot(), None));
         assert_ne!(restored(&bytes, Some(900)).1, epoch);
     }
 
     #[test]
     fn skipped_indices_stay_free_and_nothing_is_forgotten() {
-        let (bytes, log) = backup_of(8);
+        let (bytes, state_machine) = backup_of(8);
         let (_dir, epoch, mut found) = restored(&bytes, Some(1_000_000));
-        assert_eq!((epoch.seal(), found.count()), (log.slot().next(), log.count()));
+        assert_eq!(
+            (epoch.seal(), found.count()),
+            (state_machine.slot().next(), state_machine.count())
+        );
         let next = deliver(&mut found).delivered;
         assert_eq!(next.first_index, Index::new(1_000_000));
         assert_eq!(StateMachine::from_snapshot(epoch.limits, found.snapshot()).unwrap(), found);
@@ -338,16 +344,16 @@ mod tests {
         // indices exceed both windows.
         let repeated = repeat_write(&mut found, 2);
         assert_eq!(repeated, Outcome::Repeated { first: Index::new(1), last: Index::new(2) });
-        let newest = Some(log.index().get());
+        let newest = Some(state_machine.index().get());
         let behind = restore_to(Path::new("nowhere"), &bytes, newest).unwrap_err();
         assert!(matches!(behind, RestoreError::Behind { .. }), "{behind}");
     }
 
     #[test]
     fn revisions_of_the_keys_continue_far_above_those_of_the_backup() {
-        let (_, mut log) = backup_of(1);
+        let (_, mut state_machine) = backup_of(1);
         let mut sequence = 1;
-        let mut deliver = |log: &mut StateMachine, operation| {
+        let mut deliver = |state_machine: &mut StateMachine, operation| {
             sequence += 1;
             let command = Command {
                 id: CommandId {
@@ -358,23 +364,28 @@ mod tests {
                 origin: ballot().proposer.node(),
                 operation,
             };
-            log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap();
+            state_machine
+                .deliver(state_machine.slot().next(), ballot(), Batch::of(&[command]))
+                .unwrap();
         };
         let begin = Operation::RaiseFormat { version: FormatVersion::KEYS };
         // Three cases: a format version without keys, an empty store, and a store with a key.
-        let mut old = log.clone();
+        let mut old = state_machine.clone();
         skip(&mut old, Index::new(900), 7);
         assert_eq!(old.format(), FormatVersion::KEYS, "older programs can take part");
-        deliver(&mut log, begin);
-        let mut empty = log.clone();
+        deliver(&mut state_machine, begin);
+        let mut empty = state_machine.clone();
         skip(&mut empty, Index::new(900), 7);
         let request = Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "1"))])).to_bytes();
-        deliver(&mut log, Operation::Keys { request });
-        skip(&mut log, Index::new(900), 7);
-        for (log, last, keys) in [(old, 1, 0), (empty, 1, 0), (log, 2, 1)] {
+        deliver(&mut state_machine, Operation::Keys { request });
+        skip(&mut state_machine, Index::new(900), 7);
+        for (state_machine, last, keys) in [(old, 1, 0), (empty, 1, 0), (state_machine, 2, 1)] {
             let next = Revision::new(last + 1_000_000_000);
-            assert_eq!((log.store().revision(), log.store().compacted()), (next, next));
-            assert_eq!(log.store().len(), keys);
+            assert_eq!(
+                (state_machine.store().revision(), state_machine.store().compacted()),
+                (next, next)
+            );
+            assert_eq!(state_machine.store().len(), keys);
         }
     }
 

@@ -34,12 +34,12 @@ pub struct PartsLeft {
     snapshot: Option<(Snapshot, u64)>,
     /// The remaining ranges of the log with values that were appended before the snapshot. Each
     /// range is a position at which to start scanning, and the slot before which to stop.
-    values: VecDeque<(Mark, Slot)>,
+    value_ranges: VecDeque<(Mark, Slot)>,
     /// The next slot to read.
-    next: Slot,
+    next_slot: Slot,
     /// The last slot that belongs in the backup.
-    last: Slot,
-    /// A position in the log at or before slot `next`, at which the next scan starts.
+    last_slot: Slot,
+    /// A position in the log at or before `next_slot`, at which the next scan starts.
     mark: Option<Mark>,
 }
 
@@ -48,7 +48,13 @@ impl PartsLeft {
     /// at or before `next`. It may be `None` only if the range is empty.
     #[must_use]
     pub const fn new(next: Slot, last: Slot, mark: Option<Mark>) -> Self {
-        Self { snapshot: None, values: VecDeque::new(), next, last, mark }
+        Self {
+            snapshot: None,
+            value_ranges: VecDeque::new(),
+            next_slot: next,
+            last_slot: last,
+            mark,
+        }
     }
 
     /// Sets the snapshot with which the backup begins. The slots follow it.
@@ -62,7 +68,7 @@ impl PartsLeft {
     /// stop.
     #[must_use]
     pub fn with_values(self, values: impl IntoIterator<Item = (Mark, Slot)>) -> Self {
-        Self { values: values.into_iter().collect(), ..self }
+        Self { value_ranges: values.into_iter().collect(), ..self }
     }
 
     /// Reads and encodes the next part, blocking on the disk. Returns `None` after the last part.
@@ -78,10 +84,10 @@ impl PartsLeft {
             }
             self.snapshot = None;
         }
-        if let Some((mark, end)) = self.values.pop_front() {
+        if let Some((mark, end)) = self.value_ranges.pop_front() {
             return self.read_values(reader, mark, end).map(Some).map_err(StorageError::new);
         }
-        if self.next > self.last {
+        if self.next_slot > self.last_slot {
             return Ok(None);
         }
         self.read_slots(reader).map(Some).map_err(StorageError::new)
@@ -106,7 +112,7 @@ impl PartsLeft {
         })?;
         // If the size limit ended the scan early, the next call resumes at `slot`.
         if let Some(last) = passed.last().filter(|_| bytes >= TARGET_PART_BYTES && slot < end) {
-            self.values.push_front((Mark { slot, ..*last }, end));
+            self.value_ranges.push_front((Mark { slot, ..*last }, end));
         }
         Ok(values_part(&entries))
     }
@@ -117,13 +123,13 @@ impl PartsLeft {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let passed = scan(reader, mark, |entry| {
-            if entry.slot < self.next {
+            if entry.slot < self.next_slot {
                 return true;
             }
-            self.next = entry.slot.next();
+            self.next_slot = entry.slot.next();
             bytes += entry.batch.len();
             entries.push(entry);
-            self.next <= self.last && bytes < TARGET_PART_BYTES
+            self.next_slot <= self.last_slot && bytes < TARGET_PART_BYTES
         })?;
         self.mark = passed.last().copied().or(self.mark);
         Ok(slots_part(entries))

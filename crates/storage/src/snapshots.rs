@@ -30,7 +30,7 @@ pub struct Snapshots {
 
 impl Snapshots {
     /// The snapshots in the node's directory `path`.
-    pub(super) fn of(path: &Path) -> Self {
+    pub(super) fn in_node_directory(path: &Path) -> Self {
         Self { dir: path.join(DIRECTORY) }
     }
 
@@ -164,18 +164,20 @@ impl Snapshot {
     /// keys in memory.
     #[doc(hidden)]
     pub fn hash(&self) -> Result<u128, DiskError> {
-        Ok(self.without_keys()?.into_log().hash())
+        Ok(self.load_without_keys()?.into_log().hash())
     }
 
     /// Decodes the snapshot, but leaves out the keys of the key-value store to save memory.
-    pub(super) fn without_keys(&self) -> Result<Checkpoint, DiskError> {
+    pub(super) fn load_without_keys(&self) -> Result<Checkpoint, DiskError> {
         self.decode(Decoder::without_keys())
     }
 
+    /// Reads and decodes the whole snapshot, including the keys of the key-value store.
     fn load(&self) -> Result<Checkpoint, DiskError> {
         self.decode(Decoder::default())
     }
 
+    /// Feeds the snapshot's bytes to the decoder `state`, and returns the decoded result.
     fn decode(&self, mut state: Decoder) -> Result<Checkpoint, DiskError> {
         let damaged = || DiskError::Damaged {
             path: self.path.clone(),
@@ -194,9 +196,9 @@ impl Directory {
     /// copy. Here it stays a link, until the next checkpoint or restart makes the copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
-        self.keeps_snapshot_as_hard_link = true;
+        self.allows_hard_linked_snapshot = true;
         let saved = save(self);
-        self.keeps_snapshot_as_hard_link = false;
+        self.allows_hard_linked_snapshot = false;
         saved
     }
 }
@@ -234,7 +236,7 @@ impl Files for Directory {
         // both. Replace the link with a real copy. That is just a precaution, so a failure is not
         // an error.
         if let [only] = cuts
-            && !self.keeps_snapshot_as_hard_link
+            && !self.allows_hard_linked_snapshot
             && let Err(error) =
                 replace_hard_link_with_copy(self.path(), &snapshots.dir.join(name_of(*only)))
         {

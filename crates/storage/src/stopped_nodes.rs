@@ -43,7 +43,7 @@ impl StoppedDirectory {
             return kind_of_data_in(path)?.map_or(Ok(None), |found| Err(unidentified(found)));
         };
         let lock = lock_shared(path)?;
-        let (reader, generations) = Reader::of(path)?;
+        let (reader, generations) = Reader::open_in(path)?;
         let segments = ReadOnlySegments { generations, reader, _lock: lock };
         Ok(Some(Self { path: path.to_owned(), identity, storage, segments }))
     }
@@ -112,7 +112,7 @@ pub(super) struct SurvivingLearner {
     pub(super) epoch: Epoch,
     /// The replicated state that results from applying the learner's log, through its last
     /// delivered slot.
-    pub(super) log: StateMachine,
+    pub(super) state_machine: StateMachine,
     /// The position of the oldest snapshot that is readable, and that the learner's log continues
     /// from. `None` if the log still has all slots, so that no snapshot is needed.
     pub(super) first_usable_cut: Option<Cut>,
@@ -125,26 +125,27 @@ pub(super) struct SurvivingLearner {
     /// The last batch of the learner's log, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
     /// The open log. It also holds the lock on the directory.
-    store: LogFile<ReadOnlySegments>,
+    log_file: LogFile<ReadOnlySegments>,
 }
 
 impl SurvivingLearner {
     /// Loads the learner's state. Returns `None` if the learner has never been in a cluster.
     pub(super) fn open(directory: StoppedDirectory) -> Result<Option<Self>, SurvivorsError> {
         let StoppedDirectory { path, storage, segments, .. } = directory;
-        let snapshots = Snapshots::of(&path);
+        let snapshots = Snapshots::in_node_directory(&path);
         let reader = segments.reader.clone();
         let checkpoint = newest_checkpoint(&path)?;
-        let (store, kept) = LogFile::open(storage, segments, checkpoint)
+        let (log_file, kept) = LogFile::open(storage, segments, checkpoint)
             .map_err(SurvivorsError::unreadable(&path))?;
-        let Some((epoch, log)) = kept.state else { return Ok(None) };
+        let Some((epoch, state_machine)) = kept.state else { return Ok(None) };
         let cuts = snapshots.all()?;
-        let store = value_files::register_files(&path, store)?;
-        let deleted = store.deleted().slot;
+        let log_file = value_files::register_files(&path, log_file)?;
+        let deleted = log_file.deleted().slot;
         let mut first_usable_cut = None;
         if deleted > Slot::ZERO {
             // If the first snapshot is damaged, use a later one. The backup then has fewer slots.
-            let mut cuts = cuts.iter().filter(|cut| (deleted..=log.slot()).contains(&cut.slot));
+            let mut cuts =
+                cuts.iter().filter(|cut| (deleted..=state_machine.slot()).contains(&cut.slot));
             let is_readable = |cut: &&Cut| snapshots.load(**cut).is_ok_and(|it| it.is_some());
             first_usable_cut = Some(*cuts.find(is_readable).ok_or_else(|| DiskError::Damaged {
                 path: path.clone(),
@@ -154,13 +155,13 @@ impl SurvivingLearner {
         Ok(Some(Self {
             path,
             epoch,
-            log,
+            state_machine,
             first_usable_cut,
             marks: kept.marks,
             reader,
             snapshots,
             torn: kept.recovery.torn,
-            store,
+            log_file,
         }))
     }
 
@@ -168,7 +169,7 @@ impl SurvivingLearner {
     /// snapshot. Each range is a position at which to start scanning, and the slot before which to
     /// stop.
     pub(super) fn old_value_ranges(&self) -> Vec<(Mark, Slot)> {
-        let cut = self.store.deleted();
+        let cut = self.log_file.deleted();
         let end = self.first_usable_cut_slot().next();
         let mut parts: Vec<_> =
             self.usable_value_files().iter().map(|value_file| (value_file.mark(), end)).collect();
@@ -192,7 +193,7 @@ impl SurvivingLearner {
     /// include. If some values were lost, only the files after the last loss qualify, because a
     /// backup cannot have gaps.
     fn usable_value_files(&self) -> &[ValueFile] {
-        self.store.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
+        self.log_file.start().volumes.rsplit(ValueFile::is_hole).next().unwrap_or_default()
     }
 
     /// Returns the slot of the oldest usable snapshot, after which the usable slots start. Returns
@@ -260,7 +261,7 @@ impl SurvivingAcceptor {
 fn salvage_acceptor_state(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
     let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
     let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
-    let (reader, segments) = Reader::of(folder)?;
+    let (reader, segments) = Reader::open_in(folder)?;
     let records = sound_records(&reader, &Vec::from_iter(segments))
         .map_err(|error| damaged(error.to_string()))?;
     let state =

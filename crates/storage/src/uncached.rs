@@ -137,6 +137,7 @@ fn read_chunks_uncached(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result
     Ok(())
 }
 
+/// Reads into `buffer` from the file offset `offset`, and returns the number of bytes read.
 fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut read = || retry_on_intr(|| pread(file, &mut *buffer, offset));
     Ok(match read() {

@@ -79,7 +79,7 @@ pub(super) fn register_files<S: Storage>(
     dir: &Path,
     log: LogFile<S>,
 ) -> Result<LogFile<S>, DiskError> {
-    let cuts = super::Snapshots::of(dir).all()?;
+    let cuts = super::Snapshots::in_node_directory(dir).all()?;
     let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);
     for value_file in log.start().volumes.iter().filter(|value_file| !value_file.is_hole()) {
         let path = path_of(dir, value_file.number);

@@ -13,7 +13,7 @@ pub(super) struct AttemptErrors {
 
 impl AttemptErrors {
     /// Records the error of an attempt. Returns whether it is worth trying another node.
-    pub(super) fn add(&mut self, error: Error) -> bool {
+    pub(super) fn record_and_check_retryable(&mut self, error: Error) -> bool {
         let may_try_next = error.is_temporary() || error.kind() == ErrorKind::OtherCluster;
         // Keep the error with the highest priority. A later response must not hide that an earlier
         // attempt may have been applied, or why the leader refused.

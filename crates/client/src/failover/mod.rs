@@ -60,13 +60,13 @@ struct PreferredNodeState {
 }
 
 impl PreferredNode {
-    fn state(&self) -> MutexGuard<'_, PreferredNodeState> {
+    fn lock_state(&self) -> MutexGuard<'_, PreferredNodeState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that `node` has served a request, and makes it the preferred node.
     fn on_response(&self, node: usize, effect: Effect) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         state.has_any_response = true;
         state.cancelled_wait = Duration::ZERO;
         if state.node != node || effect == Effect::Write {
@@ -81,7 +81,7 @@ impl PreferredNode {
     /// Returns the preferred node if it has applied a write so recently that it needs no health
     /// probe.
     fn recently_proven_node(&self) -> Option<usize> {
-        let PreferredNodeState { node, last_write_at: wrote_at, .. } = *self.state();
+        let PreferredNodeState { node, last_write_at: wrote_at, .. } = *self.lock_state();
         wrote_at.filter(|at| at.elapsed() < SKIP_PROBE_AFTER_WRITE_FOR).map(|_| node)
     }
 }
@@ -114,13 +114,13 @@ impl Client {
 
 impl Client {
     pub(crate) fn preferred_node(&self) -> usize {
-        self.preferred.state().node
+        self.preferred.lock_state().node
     }
 
     /// Returns a clone that keeps its own record of which node to try first. A failover of the
     /// clone then does not affect the original, and the reverse holds too.
     pub(crate) fn with_separate_preferred_node(&self) -> Self {
-        let preferred = PreferredNode(Mutex::new(*self.preferred.state()));
+        let preferred = PreferredNode(Mutex::new(*self.preferred.lock_state()));
         Self { preferred: preferred.into(), ..self.clone() }
     }
 
@@ -131,13 +131,13 @@ impl Client {
     /// in silence.
     pub(crate) fn should_retry_after(&self, error: &Error) -> bool {
         let is_unnoticed =
-            self.notice_listener.is_none() && !self.preferred.state().has_any_response;
+            self.notice_listener.is_none() && !self.preferred.lock_state().has_any_response;
         error.is_temporary() && !(is_unnoticed && error.kind() == ErrorKind::Certificate)
     }
 
     /// If `node` is the preferred node, prefers the next node from now on.
     pub(crate) fn stop_preferring_node(&self, node: usize) {
-        let mut state = self.preferred.state();
+        let mut state = self.preferred.lock_state();
         if state.node == node {
             *state = PreferredNodeState {
                 node: (node + 1) % self.nodes.len(),
@@ -148,7 +148,7 @@ impl Client {
     }
 
     /// Returns whether `node` responds within the time `left` and reaches a quorum.
-    pub(crate) async fn probe(&self, node: usize, left: Duration) -> bool {
+    pub(crate) async fn is_node_healthy(&self, node: usize, left: Duration) -> bool {
         probe_failure(self.send_to_node(node, &Call::get(QUORUM_PROBE_PATH), left).await).is_none()
     }
 
@@ -171,7 +171,7 @@ impl Client {
         let mut failures = AttemptErrors::default();
         while let Some((_, response)) = turns.next(call).await {
             let Err(error) = response else { return response };
-            if !failures.add(error) {
+            if !failures.record_and_check_retryable(error) {
                 // Trying another node would not help. For a write, still wait for the attempts in
                 // flight: the caller must learn whether one of them may have been applied.
                 if call.effect == Effect::None {
@@ -208,7 +208,7 @@ impl Client {
                 self.stop_preferring_node(node);
             }
             let may_be_applied = error.outcome() != Outcome::NotApplied;
-            if !failures.add(error) || may_be_applied || left().is_zero() {
+            if !failures.record_and_check_retryable(error) || may_be_applied || left().is_zero() {
                 break;
             }
         }
@@ -228,7 +228,7 @@ impl Client {
         while let Some((node, response)) = turns.next(&Call::get(QUORUM_PROBE_PATH)).await {
             let Some(error) = probe_failure(response) else { return Ok(node) };
             first_responder = first_responder.or(error.problem().map(|_| node));
-            failures.add(error);
+            failures.record_and_check_retryable(error);
         }
         // No health probe succeeded. Fall back to a node that at least responded, if enough time is
         // left. It may be unable to read yet, for example just after its start, and still apply the

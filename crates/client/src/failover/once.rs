@@ -57,7 +57,7 @@ impl Client {
         call: Call,
         own_key: Option<&str>,
     ) -> Result<Response<T>> {
-        let support = self.preferred.state().idempotency_support;
+        let support = self.preferred.lock_state().idempotency_support;
         if own_key.is_none()
             && matches!(support, IdempotencySupport::RefusedAt(at)
                 if at.elapsed() < SKIP_UNSUPPORTED_IDEMPOTENCY_FOR)
@@ -73,7 +73,7 @@ impl Client {
         {
             Ok(response) => {
                 self.preferred.on_response(response.node, Effect::Idempotent);
-                self.preferred.state().idempotency_support = IdempotencySupport::Confirmed;
+                self.preferred.lock_state().idempotency_support = IdempotencySupport::Confirmed;
                 return Response::decode(response.body)
                     .map_err(|error| error.with_outcome(Outcome::Unknown));
             }
@@ -92,7 +92,7 @@ impl Client {
         // Remember that the cluster is too old for idempotency keys, unless the plain write was
         // denied too. In that case, a proxy may have denied both attempts.
         if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
-            self.preferred.state().idempotency_support =
+            self.preferred.lock_state().idempotency_support =
                 IdempotencySupport::RefusedAt(Instant::now());
         }
         plain
@@ -162,7 +162,7 @@ async fn try_each_node_once(
             return Err(RoundError::Remembered(error));
         }
         let is_unsupported = error.problem().is_some_and(Problem::is_once_path_unsupported);
-        if !failures.add(error) || is_unsupported {
+        if !failures.record_and_check_retryable(error) || is_unsupported {
             failed = if is_unsupported { RoundError::Unsupported } else { RoundError::Refused };
             turns.stop_new_attempts();
         }

@@ -116,7 +116,7 @@ struct CancellationGuard<'c> {
 
 impl Drop for CancellationGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.client.preferred.state();
+        let mut state = self.client.preferred.lock_state();
         let Some(since) = self.waiting_since.filter(|_| state.node == self.preferred_at_start)
         else {
             return;

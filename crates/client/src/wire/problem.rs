@@ -84,7 +84,7 @@ pub struct Problem {
     names_leader: bool,
 }
 
-/// The part of an error response that explains a missing quorum.
+/// The JSON object `quorum` of an error response, whose request has failed for lack of a quorum.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct Quorum {

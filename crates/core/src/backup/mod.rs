@@ -53,9 +53,13 @@ const PART_HEADER_BYTES: usize = 1 + 4 + 4;
 const PART_BYTES_MAX: usize = 1 << 30;
 
 // The kinds of parts. The module's documentation describes their payloads.
+/// The kind of a backup's first part, which describes the state at the end of the backup.
 const HEAD_PART: u8 = 1;
+/// A part with the next bytes of the snapshot.
 const SNAPSHOT_PART: u8 = 2;
+/// A part with log entries for the slots after the snapshot.
 const SLOTS_PART: u8 = 3;
+/// The empty part that marks the end of a backup.
 const END_PART: u8 = 4;
 /// A part with those values of the replicated list that were appended before the snapshot. Written
 /// from format version 7 on.
@@ -111,10 +115,16 @@ pub enum BackupError {
 }
 
 impl Contents {
-    /// Describes a backup of the state `log`.
+    /// Describes a backup of `state_machine`.
     #[must_use]
-    pub fn of(epoch: Epoch, log: &StateMachine) -> Self {
-        Self { epoch, slot: log.slot(), index: log.index(), format: log.format(), hash: log.hash() }
+    pub fn of(epoch: Epoch, state_machine: &StateMachine) -> Self {
+        Self {
+            epoch,
+            slot: state_machine.slot(),
+            index: state_machine.index(),
+            format: state_machine.format(),
+            hash: state_machine.hash(),
+        }
     }
 
     /// Encodes the beginning of a backup: the magic number, and the first part (the head) with
@@ -204,6 +214,7 @@ fn encode_part(kind: u8, payload: &[u8]) -> Vec<u8> {
     part
 }
 
+/// Returns the CRC-32C for a part's header, which covers the part's kind and compressed data.
 fn checksum(kind: u8, compressed: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[kind]), compressed)
 }
@@ -230,7 +241,7 @@ pub struct Backup<R> {
     /// The backup's first part, which describes the state at its end.
     contents: Contents,
     /// The state machine, with all slots applied that were read so far.
-    log: StateMachine,
+    state_machine: StateMachine,
     /// The snapshot does not contain the list of values, which follows in separate parts. This
     /// checks that those values match the snapshot.
     value_check: ListCheck,
@@ -261,7 +272,7 @@ impl<R: Read> Backup<R> {
         let head = read_part(&mut input, &mut at)?;
         let contents = Contents::decode(head.payload).filter(|_| head.kind == HEAD_PART);
         let contents = contents.ok_or_else(|| damaged(head.offset, "its head cannot be read"))?;
-        let mut log = StateMachine::new(contents.epoch.limits);
+        let mut state_machine = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
         let mut highest_revision_seen = Revision::ZERO;
         if next.kind == HIGHEST_REVISION_PART {
@@ -280,15 +291,15 @@ impl<R: Read> Backup<R> {
                 snapshot.add(&next.payload).map_err(|_| unreadable())?;
                 next = read_part(&mut input, &mut at)?;
             }
-            log = snapshot.finish().ok_or_else(unreadable)?.into_log();
+            state_machine = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
-        let value_check = ListCheck::before(&log);
+        let value_check = ListCheck::before(&state_machine);
         let peeked_part = Some(next);
         Ok(Self {
             input,
             bytes_read: at,
             contents,
-            log,
+            state_machine,
             value_check,
             has_read_values: false,
             peeked_part,
@@ -304,7 +315,7 @@ impl<R: Read> Backup<R> {
     /// Returns the state machine, with all slots applied that were read so far. Directly after
     /// [`Backup::open`], this is the state in the snapshot.
     pub const fn log(&self) -> &StateMachine {
-        &self.log
+        &self.state_machine
     }
 
     /// Reads the next entries with values that were appended to the list before the snapshot.
@@ -318,7 +329,7 @@ impl<R: Read> Backup<R> {
         }
         let Part { offset: begin, kind, mut payload } = self.next_part()?;
         if kind != VALUES_PART {
-            if !self.value_check.leads_to(&self.log) {
+            if !self.value_check.leads_to(&self.state_machine) {
                 return Err(damaged(begin, "some values are missing, or were changed"));
             }
             self.peeked_part = Some(Part { offset: begin, kind, payload });
@@ -358,7 +369,11 @@ impl<R: Read> Backup<R> {
             }
             END_PART => {
                 let Contents { slot, index, hash, .. } = self.contents;
-                let state = (self.log.slot(), self.log.index(), self.log.hash());
+                let state = (
+                    self.state_machine.slot(),
+                    self.state_machine.index(),
+                    self.state_machine.hash(),
+                );
                 if state != (slot, index, hash) {
                     return Err(damaged(begin, "some slots are missing, or were changed"));
                 }
@@ -380,10 +395,12 @@ impl<R: Read> Backup<R> {
     ) -> Result<Entry, BackupError> {
         let StoredEntry { slot, ballot, first_index, at_ms, batch, .. } =
             next_entry(begin, payload)?;
-        if slot != self.log.slot().next() || first_index != self.log.index().next() {
+        if slot != self.state_machine.slot().next()
+            || first_index != self.state_machine.index().next()
+        {
             return Err(damaged(begin, &format!("slot {slot} does not follow the one before")));
         }
-        Ok(Entry { delivered: self.log.deliver(slot, ballot, batch)?, at_ms })
+        Ok(Entry { delivered: self.state_machine.deliver(slot, ballot, batch)?, at_ms })
     }
 
     /// Returns the next part, which may have been read ahead.
@@ -445,6 +462,7 @@ fn read_exact_bytes(
     Ok(bytes.into())
 }
 
+/// Returns the error for a backup that is damaged at the byte offset `at`.
 fn damaged(at: u64, reason: &str) -> BackupError {
     BackupError::Damaged { at, reason: reason.to_owned() }
 }

@@ -51,13 +51,13 @@ impl From<Option<Index>> for Continuation {
 }
 
 impl Continuation {
-    /// Delivers one more slot to `log`, which skips indices and revisions as configured, and
-    /// invalidates all logins. Returns `None` if there is nothing to do.
+    /// Delivers one more slot to `state_machine`, which skips indices and revisions as configured,
+    /// and invalidates all logins. Returns `None` if there is nothing to do.
     ///
     /// # Panics
     /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
-    pub fn deliver(self, log: &mut StateMachine, now_ms: u64) -> Option<Entry> {
-        self.deliver_above(log, Revision::ZERO, now_ms)
+    pub fn deliver(self, state_machine: &mut StateMachine, now_ms: u64) -> Option<Entry> {
+        self.deliver_above(state_machine, Revision::ZERO, now_ms)
     }
 
     /// Delivers a slot like [`Continuation::deliver`], but the keys also continue above the
@@ -67,26 +67,27 @@ impl Continuation {
     /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
     pub fn deliver_above(
         self,
-        log: &mut StateMachine,
+        state_machine: &mut StateMachine,
         seen: Revision,
         now_ms: u64,
     ) -> Option<Entry> {
         // Raise the format version first, because older binaries cannot read the operations below.
         let needs =
             if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
-        let mut operations = vec![Operation::RaiseFormat { version: log.format().max(needs) }];
+        let mut operations =
+            vec![Operation::RaiseFormat { version: state_machine.format().max(needs) }];
         operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
         if !self.keeps_revisions {
             // Skip revisions even if the backup has no keys: clients may know revisions from after
             // the backup.
-            let request = log.skip_revisions_above(seen).to_bytes();
+            let request = state_machine.skip_revisions_above(seen).to_bytes();
             operations.push(Operation::Keys { request });
         }
-        if log.store().has_logins() {
+        if state_machine.store().has_logins() {
             let request = Request::Users(Box::new(Edit::ForgetLogins)).to_bytes();
             operations.push(Operation::Keys { request });
         }
-        (operations.len() > 1).then(|| deliver_unproposed(log, operations, now_ms))
+        (operations.len() > 1).then(|| deliver_unproposed(state_machine, operations, now_ms))
     }
 }
 
@@ -121,17 +122,17 @@ impl Backup<Cursor<Vec<u8>>> {
     /// When this binary cannot decode the backup that it has encoded, which only a bug can cause.
     #[must_use]
     pub fn of_keys(store: Store, limits: LogLimits) -> Self {
-        let log = StateMachine::with_keys(limits, store);
-        let slot = log.slot();
+        let state_machine = StateMachine::with_keys(limits, store);
+        let slot = state_machine.slot();
         let epoch = Epoch::restored(
             "keys".to_owned(),
             limits,
             EpochDigest(0),
             (slot, placeholder_ballot()),
         );
-        let file = [Contents::of(epoch, &log).to_bytes(), end_part()].concat();
+        let file = [Contents::of(epoch, &state_machine).to_bytes(), end_part()].concat();
         let empty = Self::open(Cursor::new(file)).expect("this binary reads what it writes");
-        Self { log, ..empty }
+        Self { state_machine, ..empty }
     }
 }
 
@@ -163,16 +164,21 @@ pub fn load<S: Storage, R: Read>(
     while let Some(entries) = backup.slots()? {
         (store, _) = store.append(&entries)?;
     }
-    let mut log = backup.log().clone();
-    if let Some(entry) = continuation.deliver_above(&mut log, backup.highest_revision_seen, now_ms)
+    let mut state_machine = backup.log().clone();
+    if let Some(entry) =
+        continuation.deliver_above(&mut state_machine, backup.highest_revision_seen, now_ms)
     {
         (store, _) = store.append(&[entry])?;
     }
     // Store the new cluster's first epoch again, now with the last restored slot and revision. They
     // were not known when it was first stored.
-    set_epoch_start(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
+    set_epoch_start(
+        &mut epoch,
+        state_machine.slot(),
+        (!continuation.keeps_revisions).then(|| state_machine.jump()),
+    );
     let mut store = store.keep_epoch(epoch)?;
-    store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
+    store.save(files, &state_machine.snapshot(), Retention::default(), now_ms)?;
     Ok(backup.log().store().clone())
 }
 
@@ -206,13 +212,17 @@ fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
 ///
 /// # Panics
 /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
-pub fn skip(log: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
-    Continuation::from(Some(to)).deliver(log, now_ms).expect("it leaves out something")
+pub fn skip(state_machine: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
+    Continuation::from(Some(to)).deliver(state_machine, now_ms).expect("it leaves out something")
 }
 
-/// Delivers `operations` as the next slot of `log`. No proposer has proposed them, so the commands
-/// have the nil session and a placeholder ballot.
-fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms: u64) -> Entry {
+/// Delivers `operations` as the next slot of `state_machine`. No proposer has proposed them, so the
+/// commands have the nil session and a placeholder ballot.
+fn deliver_unproposed(
+    state_machine: &mut StateMachine,
+    operations: Vec<Operation>,
+    now_ms: u64,
+) -> Entry {
     let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),
@@ -220,7 +230,11 @@ fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms
         operation,
     };
     let commands: Vec<Command> = (1..).zip(operations).map(command).collect();
-    let delivered = log.deliver(log.slot().next(), placeholder_ballot(), Batch::of(&commands));
+    let delivered = state_machine.deliver(
+        state_machine.slot().next(),
+        placeholder_ballot(),
+        Batch::of(&commands),
+    );
     Entry { delivered: delivered.expect("this binary reads what it writes"), at_ms: now_ms }
 }
 

@@ -72,8 +72,9 @@ impl OldVotes {
         Some((*ballot, batch, votes.values().any(|(_, voters)| quorum.is_phase2(voters))))
     }
 
-    /// Delivers the slots after `log` that may have been chosen: all slots with a vote, up to the
-    /// first slot without one. The values in later slots would get wrong indices.
+    /// Delivers the slots after the last slot of `state_machine` that may have been chosen: all
+    /// slots with a vote, up to the first slot without one. The values in later slots would get
+    /// wrong indices.
     ///
     /// The lost majority may have chosen other values in these slots, and clients may have seen
     /// them. So the indices before `skip_to` are skipped first, and never get a second value.
@@ -82,22 +83,23 @@ impl OldVotes {
     /// When a slot needs a newer binary.
     pub fn continue_log(
         &self,
-        log: &mut StateMachine,
+        state_machine: &mut StateMachine,
         skip_to: Option<Index>,
         now_ms: u64,
     ) -> Result<Recovered, UnreadableSlot> {
-        let mut last = log.slot();
+        let mut last = state_machine.slot();
         let mut without_quorum = 0;
         // The command that skips the indices takes a slot of its own, so each recovered batch moves
         // up by one slot.
         let skip = Continuation { skip_to, keeps_revisions: true };
-        let mut entries: Vec<Entry> = skip.deliver(log, now_ms).into_iter().collect();
+        let mut entries: Vec<Entry> = skip.deliver(state_machine, now_ms).into_iter().collect();
         // Stop at a seal, the command that ends the epoch. This epoch's votes in later slots are
         // void.
         while let Some((ballot, batch, has_quorum)) = self.choose(last.next())
             && batch.sealed().is_none()
         {
-            let delivered = log.deliver(log.slot().next(), ballot, batch.clone())?;
+            let delivered =
+                state_machine.deliver(state_machine.slot().next(), ballot, batch.clone())?;
             entries.push(Entry { delivered, at_ms: now_ms });
             without_quorum += u64::from(!has_quorum);
             last = last.next();

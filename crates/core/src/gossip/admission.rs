@@ -60,11 +60,11 @@ impl EpochMemberIds {
     /// - it shares its machine with a voting member that the file does not list.
     pub(super) fn admits(self, table: &NodeTable, node: &Member) -> bool {
         let is_unlisted_member_on_host = |entry: &Entry| {
-            !entry.configured
+            !entry.is_configured
                 && self.contains(entry.member.id)
                 && entry.member.address.host == node.address.host
         };
-        table.get(node.id).is_some_and(|entry| entry.configured)
+        table.get(node.id).is_some_and(|entry| entry.is_configured)
             || (self.contains(node.id) || table.entries().any(is_unlisted_member_on_host))
                 && !planted(Bug::ShutOutMember)
     }
@@ -98,7 +98,8 @@ impl Gossip {
         let known = self.table.entries().filter(|entry| members.admits(&self.table, &entry.member));
         let nodes: BTreeSet<NodeId> =
             known.map(|entry| entry.member.id).chain(members.iter()).collect();
-        let is_listed = |node: &NodeId| self.table.get(*node).is_some_and(|entry| entry.configured);
+        let is_listed =
+            |node: &NodeId| self.table.get(*node).is_some_and(|entry| entry.is_configured);
         Admitted { are_all_in_configuration: nodes.iter().all(is_listed), nodes: Some(nodes) }
     }
 
@@ -121,14 +122,14 @@ impl Gossip {
             ))
         };
         let listed =
-            self.table.entries().filter(|entry| entry.configured && entry.state != State::Dead);
+            self.table.entries().filter(|entry| entry.is_configured && entry.state != State::Dead);
         listed.filter_map(published).max().map(|(_, members)| members)
     }
 
     /// Removes the nodes that are no longer admitted to the cluster from gossip's table of known
     /// nodes.
     pub(super) fn forget_unadmitted_nodes(&mut self, out: &mut Vec<Effect>) {
-        if self.table.entries().all(|entry| entry.configured) {
+        if self.table.entries().all(|entry| entry.is_configured) {
             return;
         }
         let Some(members) = self.newest_epoch_members() else { return };

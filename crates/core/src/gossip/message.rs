@@ -252,6 +252,7 @@ impl GossipReply {
     }
 }
 
+/// Refuses a gossip message that is longer than `MESSAGE_BYTES_MAX`.
 fn check_length(body: &[u8]) -> Result<(), Refusal> {
     if body.len() > MESSAGE_BYTES_MAX {
         let bytes = body.len();

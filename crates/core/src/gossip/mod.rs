@@ -281,7 +281,7 @@ impl Gossip {
     pub fn view(&self, now: Instant) -> View {
         let nodes = self.table.entries().map(|entry| NodeStatus {
             member: entry.member.clone(),
-            configured: entry.configured,
+            configured: entry.is_configured,
             state: entry.state,
             incarnation: entry.incarnation,
             version: entry.version,
@@ -308,14 +308,14 @@ impl Gossip {
             return Err(Refusal::OtherCluster);
         }
         // A removed machine must not rejoin, or spread anything, by gossip.
-        let is_listed = self.table.get(sender).is_some_and(|entry| entry.configured);
+        let is_listed = self.table.get(sender).is_some_and(|entry| entry.is_configured);
         if !is_listed && !self.admitted().contains(sender) {
             return Err(Refusal::Unlisted(sender));
         }
         if let Some(word) = &message.sender_role {
             let word: String = word.chars().take(32).collect();
             let role: Role = word.parse()?;
-            let known = self.table.get(sender).filter(|entry| entry.configured);
+            let known = self.table.get(sender).filter(|entry| entry.is_configured);
             if known.is_some_and(|entry| entry.member.role != role) {
                 self.report_fault(sender, Fault::Role, out);
                 return Err(Refusal::Impostor(sender));
@@ -408,7 +408,7 @@ impl Gossip {
             if self
                 .table
                 .get(member.id)
-                .is_some_and(|entry| entry.configured && entry.member.address != member.address)
+                .is_some_and(|entry| entry.is_configured && entry.member.address != member.address)
             {
                 self.report_fault(member.id, Fault::Address, out);
             }

@@ -51,7 +51,7 @@ pub(super) struct Entry {
     /// The node's id, role and address.
     pub(super) member: Member,
     /// Whether the configuration lists the node. This does not mean that it votes.
-    pub(super) configured: bool,
+    pub(super) is_configured: bool,
     /// Whether a heartbeat of the node has ever arrived. Configured nodes are in the table even
     /// before that.
     pub(super) was_ever_heard: bool,
@@ -68,10 +68,10 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    fn new(member: Member, configured: bool, last: Instant) -> Self {
+    fn new(member: Member, is_configured: bool, last: Instant) -> Self {
         Self {
             member,
-            configured,
+            is_configured,
             was_ever_heard: false,
             state: State::Suspect,
             incarnation: 0,
@@ -154,6 +154,7 @@ fn millis(span: Duration) -> u64 {
 /// limit.
 #[derive(Debug)]
 pub(super) struct NodeTable {
+    /// The id of the local node.
     me: NodeId,
     /// The known nodes, including this one.
     entries: BTreeMap<NodeId, Entry>,
@@ -186,7 +187,7 @@ impl NodeTable {
         self.tombstones.remove(&member.id);
         match self.entries.get_mut(&member.id) {
             Some(entry) if entry.member.role == member.role => {
-                entry.configured = true;
+                entry.is_configured = true;
                 entry.member.address = member.address.clone();
             }
             Some(_) | None => {
@@ -202,9 +203,9 @@ impl NodeTable {
         let me = self.me;
         let tombstones = &mut self.tombstones;
         self.entries.retain(|id, entry| {
-            let was_configured = entry.configured;
-            entry.configured = *id == me || listed(*id);
-            let keep = entry.configured
+            let was_configured = entry.is_configured;
+            entry.is_configured = *id == me || listed(*id);
+            let keep = entry.is_configured
                 || !was_configured
                 || (entry.was_ever_heard && entry.state != State::Dead);
             if !keep {
@@ -221,7 +222,7 @@ impl NodeTable {
         &mut self,
         is_gone: impl Fn(&Self, &Entry) -> bool,
     ) -> Vec<Event> {
-        let gone = self.entries().filter(|entry| !entry.configured && is_gone(self, entry));
+        let gone = self.entries().filter(|entry| !entry.is_configured && is_gone(self, entry));
         let gone: Vec<_> =
             gone.map(|entry| (entry.member.id, (entry.incarnation, entry.version))).collect();
         self.entries.retain(|id, _| gone.iter().all(|(gone, _)| gone != id));
@@ -232,12 +233,13 @@ impl NodeTable {
     /// Whether `entry` is dead, and a configured node has its address now.
     pub(super) fn is_dead_with_reused_address(&self, entry: &Entry) -> bool {
         let has_address =
-            |other: &Entry| other.configured && other.member.address == entry.member.address;
+            |other: &Entry| other.is_configured && other.member.address == entry.member.address;
         entry.state == State::Dead
             && self.entries().any(has_address)
             && !planted(Bug::CallFormerNode)
     }
 
+    /// Returns the entry of the local node.
     pub(super) fn me(&self) -> &Entry {
         self.entries.get(&self.me).expect("a node knows itself")
     }
@@ -296,7 +298,7 @@ impl NodeTable {
         }
         let tombstones = &mut self.tombstones;
         self.entries.retain(|id, entry| {
-            let keep = entry.configured
+            let keep = entry.is_configured
                 || entry.state != State::Dead
                 || entry.detector.silence(now) < config.forget_after;
             if !keep {
@@ -513,7 +515,7 @@ fn on_new_incarnation(
 ) -> Vec<Event> {
     let was_heard = entry.was_ever_heard;
     let address =
-        if entry.configured { entry.member.address.clone() } else { record.member.address };
+        if entry.is_configured { entry.member.address.clone() } else { record.member.address };
     entry.member = Member { address, ..record.member };
     entry.was_ever_heard = true;
     entry.incarnation = record.incarnation;

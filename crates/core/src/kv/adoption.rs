@@ -112,7 +112,7 @@ impl Adoption {
         if !is_valid || self.versions.add(entry).is_none() {
             return Err(AdoptionError::Key(key));
         }
-        self.leases.attach(&key, None, lease);
+        self.leases.reassign_key(&key, None, lease);
         Ok(())
     }
 

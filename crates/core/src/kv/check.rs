@@ -146,7 +146,7 @@ impl<'a> PossibleWrites<'a> {
     fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
         let mut all = Self::default();
         for op in ops {
-            all.add(match op {
+            all.merge(match op {
                 Op::Range(_) => Self::default(),
                 Op::Put(Put { key, .. }) => Self { puts: [key.as_ref()].into(), deletes: vec![] },
                 Op::Delete(Delete { keys, .. }) => {
@@ -170,7 +170,7 @@ impl<'a> PossibleWrites<'a> {
     }
 
     /// Adds the writes of another operation. Refuses a second put of the same key.
-    fn add(&mut self, more: Self) -> Result<(), Refusal> {
+    fn merge(&mut self, more: Self) -> Result<(), Refusal> {
         if more.puts.iter().any(|key| self.puts.contains(key)) {
             return Err(Refusal::DuplicateKey);
         }

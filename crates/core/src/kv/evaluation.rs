@@ -75,10 +75,10 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Evaluates a transaction, which must have passed [`Txn::check`].
-    pub(super) fn run(&mut self, txn: &Txn) -> Result<TxnResult, Refusal> {
+    pub(super) fn evaluate_txn(&mut self, txn: &Txn) -> Result<TxnResult, Refusal> {
         let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
         let branch = if succeeded { &txn.then } else { &txn.or_else };
-        let answers = branch.iter().map(|op| self.apply(op)).collect::<Result<_, _>>()?;
+        let answers = branch.iter().map(|op| self.evaluate_op(op)).collect::<Result<_, _>>()?;
         Ok(TxnResult { succeeded, answers })
     }
 
@@ -88,7 +88,8 @@ impl<'a> Evaluation<'a> {
         (self.changes, (bytes + self.added_bytes).saturating_sub(self.freed_bytes))
     }
 
-    fn apply(&mut self, op: &Op) -> Result<OpResult, Refusal> {
+    /// Evaluates one operation of a transaction's branch.
+    fn evaluate_op(&mut self, op: &Op) -> Result<OpResult, Refusal> {
         Ok(match op {
             Op::Range(range) => {
                 let answer = self.range(range)?;
@@ -100,7 +101,7 @@ impl<'a> Evaluation<'a> {
             }
             Op::Put(put) => OpResult::Put(self.put(put)?),
             Op::Delete(delete) => OpResult::Delete(self.delete(delete)?),
-            Op::Txn(txn) => OpResult::Txn(self.run(txn)?),
+            Op::Txn(txn) => OpResult::Txn(self.evaluate_txn(txn)?),
         })
     }
 
@@ -142,6 +143,8 @@ impl<'a> Evaluation<'a> {
         Ok(previous)
     }
 
+    /// Records the deletion of the keys in `delete.keys`, including keys that the transaction has
+    /// put.
     fn delete(&mut self, delete: &Delete) -> Result<DeleteResult, Refusal> {
         let mut changes = mem::take(&mut self.changes);
         let first_deletion = changes.len();
@@ -165,6 +168,7 @@ impl<'a> Evaluation<'a> {
         Ok(DeleteResult { count, previous })
     }
 
+    /// Records `entry` as a change of the transaction. `before` is the version that it replaces.
     fn record_write(&mut self, entry: Entry, before: Option<&Entry>) {
         self.freed_bytes += before.map_or(0, |before| to_u64(before.bytes()));
         self.added_bytes += to_u64(entry.bytes());
@@ -254,6 +258,7 @@ impl Range {
 }
 
 impl Sort {
+    /// Orders two entries by the field and in the direction that this sort option selects.
     fn compare(self, one: &Entry, other: &Entry) -> Ordering {
         let order = match self.by {
             SortBy::Key => one.key().cmp(other.key()),

@@ -69,7 +69,7 @@ impl History {
     }
 
     /// Removes the oldest revision.
-    pub(super) fn pop(&mut self) {
+    pub(super) fn pop_oldest(&mut self) {
         self.revisions.pop_front();
     }
 

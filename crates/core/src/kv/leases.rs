@@ -46,15 +46,15 @@ pub struct Tick {
     pub reading_us: u64,
 }
 
-/// A lease's next deadline: the start of its countdown, or its expiry. Every `Tick` sorts before
-/// every `Time`.
+/// The state of the countdown to a lease's expiry. Every `StartsAtTick` sorts before every
+/// `EndsAtUs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LeaseDeadline {
+pub(super) enum Countdown {
     /// The lease's countdown has not started yet. It starts when the lease clock makes the tick
     /// with this number.
-    Tick(u64),
+    StartsAtTick(u64),
     /// The lease expires at this time of the replicated lease clock, in microseconds.
-    Time(u64),
+    EndsAtUs(u64),
 }
 
 /// A lease.
@@ -62,8 +62,8 @@ pub(super) enum LeaseDeadline {
 pub(super) struct Lease {
     /// The time to live, in seconds.
     pub(super) ttl: u64,
-    /// When the lease expires, or when its countdown will start.
-    pub(super) deadline: LeaseDeadline,
+    /// When the countdown to the lease's expiry starts or, once it has started, when it ends.
+    pub(super) countdown: Countdown,
 }
 
 /// All leases with their keys, and the replicated clock by which they expire. Only *ticks*, which
@@ -79,7 +79,7 @@ pub(super) struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
     /// The leases of `by_id` in the order in which they are due: first those that wait for their
     /// countdown to start, then the others by their expiry.
-    by_deadline: OrdSet<(LeaseDeadline, LeaseId)>,
+    by_countdown: OrdSet<(Countdown, LeaseId)>,
     /// The keys of each lease.
     attached_keys: OrdSet<(LeaseId, Key)>,
 }
@@ -120,15 +120,15 @@ impl Leases {
     /// learner proposes the second tick only after it has applied the first, and with it this
     /// request. So the reading of the second tick is later than the request.
     pub(super) fn start_or_renew(&mut self, id: LeaseId, ttl: u64) {
-        let due = if planted(Bug::LeaseFromGrant) {
+        let countdown = if planted(Bug::LeaseFromGrant) {
             self.expiry_from_now(ttl)
         } else if planted(Bug::LeaseFromNextTick) {
-            LeaseDeadline::Tick(self.ticks + 1)
+            Countdown::StartsAtTick(self.ticks + 1)
         } else {
-            LeaseDeadline::Tick(self.ticks + 2)
+            Countdown::StartsAtTick(self.ticks + 2)
         };
-        let lease = Lease { ttl, deadline: due };
-        // All renewals between two ticks of the lease clock give the same deadline, so only the
+        let lease = Lease { ttl, countdown };
+        // All renewals between two ticks of the lease clock give the same countdown, so only the
         // first one needs to be stored.
         if self.by_id.get(&id) != Some(&lease) {
             self.insert_or_replace(id, lease);
@@ -136,22 +136,22 @@ impl Leases {
     }
 
     /// Returns the expiry of a lease of `ttl` seconds whose countdown starts now.
-    fn expiry_from_now(&self, ttl: u64) -> LeaseDeadline {
-        LeaseDeadline::Time(self.time_us + lifetime_us(ttl))
+    fn expiry_from_now(&self, ttl: u64) -> Countdown {
+        Countdown::EndsAtUs(self.time_us + lifetime_us(ttl))
     }
 
-    /// Inserts or replaces a lease, and keeps the `by_deadline` index in step.
+    /// Inserts or replaces a lease, and keeps the `by_countdown` index in step.
     pub(super) fn insert_or_replace(&mut self, id: LeaseId, lease: Lease) {
         if let Some(before) = self.by_id.insert(id, lease) {
-            self.by_deadline.remove(&(before.deadline, id));
+            self.by_countdown.remove(&(before.countdown, id));
         }
-        self.by_deadline.insert((lease.deadline, id));
+        self.by_countdown.insert((lease.countdown, id));
     }
 
     /// Removes a lease, but leaves its keys attached. The caller deletes the keys.
     pub(super) fn remove(&mut self, id: LeaseId) {
         if let Some(lease) = self.by_id.remove(&id) {
-            self.by_deadline.remove(&(lease.deadline, id));
+            self.by_countdown.remove(&(lease.countdown, id));
         }
     }
 
@@ -194,7 +194,7 @@ impl Leases {
     }
 
     /// Moves `key` from the lease `from` to the lease `to`. `None` stands for no lease.
-    pub(super) fn attach(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
+    pub(super) fn reassign_key(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;
         }
@@ -224,11 +224,11 @@ impl Leases {
         self.last_tick = Some(tick);
         self.ticks += 1;
         // Start the countdown of the leases that have waited for this tick.
-        while let Some(&(LeaseDeadline::Tick(number), id)) = self.by_deadline.get_min()
+        while let Some(&(Countdown::StartsAtTick(number), id)) = self.by_countdown.get_min()
             && number <= self.ticks
             && let Some(&Lease { ttl, .. }) = self.by_id.get(&id)
         {
-            self.insert_or_replace(id, Lease { ttl, deadline: self.expiry_from_now(ttl) });
+            self.insert_or_replace(id, Lease { ttl, countdown: self.expiry_from_now(ttl) });
         }
         self.expiring_by(self.time_us).collect()
     }
@@ -240,34 +240,34 @@ impl Leases {
 
     /// Whether no lease waits for its countdown to start, and none can expire at the next tick of
     /// the lease clock.
-    pub(super) fn are_all_far_from_deadline(&self) -> bool {
-        self.by_deadline
-            .get_min()
-            .is_none_or(|(due, _)| *due > LeaseDeadline::Time(self.time_us + TICK_ADVANCE_US_MAX))
+    pub(super) fn has_no_imminent_start_or_expiry(&self) -> bool {
+        self.by_countdown.get_min().is_none_or(|(countdown, _)| {
+            *countdown > Countdown::EndsAtUs(self.time_us + TICK_ADVANCE_US_MAX)
+        })
     }
 
     /// Returns the leases that expire at or before `time_us` on the lease clock.
     fn expiring_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
-        let first = (LeaseDeadline::Time(0), LeaseId::MIN);
-        self.by_deadline.range(first..).map_while(move |&(due, id)| match due {
-            LeaseDeadline::Time(expiry_us) if expiry_us <= time_us => Some(id),
-            LeaseDeadline::Time(_) | LeaseDeadline::Tick(_) => None,
+        let first = (Countdown::EndsAtUs(0), LeaseId::MIN);
+        self.by_countdown.range(first..).map_while(move |&(countdown, id)| match countdown {
+            Countdown::EndsAtUs(expiry_us) if expiry_us <= time_us => Some(id),
+            Countdown::EndsAtUs(_) | Countdown::StartsAtTick(_) => None,
         })
     }
 
     /// Returns how far the lease clock has advanced since the lease's countdown last started, in
     /// seconds, rounded down.
     pub(super) fn idle_seconds(&self, lease: &Lease) -> u64 {
-        let LeaseDeadline::Time(expiry_us) = lease.deadline else { return 0 };
+        let Countdown::EndsAtUs(expiry_us) = lease.countdown else { return 0 };
         lifetime_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000
     }
 
     /// Returns the remaining time to live of a lease, in seconds, rounded down. The safety margins
     /// are not reported: the result is at most the granted time.
     pub(super) fn remaining_seconds(&self, lease: &Lease) -> u64 {
-        match lease.deadline {
-            LeaseDeadline::Tick(_) => lease.ttl,
-            LeaseDeadline::Time(expiry_us) => {
+        match lease.countdown {
+            Countdown::StartsAtTick(_) => lease.ttl,
+            Countdown::EndsAtUs(expiry_us) => {
                 (expiry_us.saturating_sub(self.time_us) / 1_000_000).min(lease.ttl)
             }
         }

@@ -225,7 +225,7 @@ impl Store {
     /// Returns the wrapping sum of the digests of all current keys with their values. Each write
     /// updates the sum, and learners compare it to detect corruption.
     pub(crate) const fn sum(&self) -> u64 {
-        self.versions.sum()
+        self.versions.digest_sum()
     }
 
     /// Recomputes the checksum of all keys and values, and returns whether it matches the running
@@ -381,7 +381,7 @@ impl Store {
         let reevaluate = |txn, limits| {
             let mut evaluation =
                 Evaluation::new(&self.versions, before, &|_| true).with_limits(limits);
-            evaluation.run(txn).ok().map(RequestResult::Txn)
+            evaluation.evaluate_txn(txn).ok().map(RequestResult::Txn)
         };
         match request {
             Request::Txn(_) | Request::LargeTxn(..) if before < self.compacted() => None,
@@ -456,7 +456,7 @@ impl Store {
         Evaluation::new(&self.versions, self.revision(), &|_| false)
             .ignoring_entry_overhead()
             .with_limits(limits)
-            .run(txn)
+            .evaluate_txn(txn)
     }
 
     /// Returns the events of `watch` from the revision `from` on, up to about `bytes_max` bytes. A
@@ -474,7 +474,10 @@ impl Store {
     }
 
     /// Returns the entries that each revision from `from` on wrote, in order.
-    pub(crate) fn history(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
+    pub(crate) fn entries_by_revision(
+        &self,
+        from: Revision,
+    ) -> impl Iterator<Item = (Revision, &[Entry])> {
         self.versions.changes_from(from).map(|(revision, entries)| (revision, &**entries))
     }
 
@@ -498,7 +501,7 @@ impl Store {
     /// Whether the next tick of the lease clock can be late without delaying the expiry of any
     /// lease.
     pub(crate) fn has_quiet_leases(&self) -> bool {
-        self.leases.are_all_far_from_deadline()
+        self.leases.has_no_imminent_start_or_expiry()
     }
 
     /// Whether any lease exists. Learners propose ticks of the lease clock only while one does.
@@ -538,7 +541,7 @@ impl Store {
         let lease_exists = |lease| self.leases.get(lease).is_some();
         let mut evaluation =
             Evaluation::new(&self.versions, self.revision(), &lease_exists).with_limits(limits);
-        let answer = evaluation.run(txn)?;
+        let answer = evaluation.evaluate_txn(txn)?;
         let bytes_before = self.bytes();
         let (changes, bytes_after) = evaluation.into_changes(bytes_before);
         // A transaction that does not grow the store is allowed even above the limit, so that
@@ -562,12 +565,13 @@ impl Store {
         let mut events = Vec::with_capacity(changes.len());
         self.versions.commit(revision, changes, self.history_bytes_max(), |entry, previous| {
             let lease_before = previous.as_ref().and_then(|it| it.head().lease);
-            self.leases.attach(entry.key(), lease_before, entry.head().lease);
+            self.leases.reassign_key(entry.key(), lease_before, entry.head().lease);
             events.push(Event { entry: entry.clone(), previous });
         });
         recorded.push(Changes { revision, events });
     }
 
+    /// Makes the revisions before `to` unreadable. Refuses a compacted or a future revision.
     fn compact(&mut self, to: Revision) -> Result<RequestResult, Refusal> {
         if to <= self.compacted() {
             return Err(Refusal::Compacted);
@@ -587,6 +591,7 @@ impl Store {
         RequestResult::Done
     }
 
+    /// Creates a lease, unless its TTL is too large, its id is taken, or the store is full.
     fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<RequestResult, Refusal> {
         if ttl > TTL_SECONDS_MAX {
             return Err(Refusal::TtlTooLarge);

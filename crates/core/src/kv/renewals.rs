@@ -78,7 +78,7 @@ impl Store {
             } else if let Op::Put(put) = op
                 && let Attach::To(lease) = put.lease
             {
-                self.leases.attach(&Key::new(&put.key), None, Some(lease));
+                self.leases.reassign_key(&Key::new(&put.key), None, Some(lease));
             }
         }
     }

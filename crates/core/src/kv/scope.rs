@@ -60,7 +60,7 @@ impl Scope {
 
     /// Returns the scope for the key ranges that a user's roles grant. Overlapping or adjacent
     /// ranges are merged, so that one request may span them.
-    pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
+    pub(super) fn from_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
         let [readable, writable] = [readable, writable].map(with_merged_ranges);
         let is_limited = !covers_all_keys(&readable) || !covers_all_keys(&writable);
         Self(is_limited.then(|| Arc::new(AllowedRanges { readable, writable })))

@@ -4,7 +4,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::{fmt, iter, mem};
 
-use super::leases::{Lease, LeaseDeadline, Leases};
+use super::leases::{Countdown, Lease, Leases};
 use super::users::{Login, Table, Users};
 use super::versions;
 use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
@@ -139,9 +139,9 @@ fn next_entries_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece
 }
 
 fn lease_snapshot_state(id: LeaseId, lease: &Lease) -> LeaseState {
-    let (ends_us, begins) = match lease.deadline {
-        LeaseDeadline::Tick(number) => (None, number),
-        LeaseDeadline::Time(at) => (Some(at), 0),
+    let (ends_us, begins) = match lease.countdown {
+        Countdown::StartsAtTick(number) => (None, number),
+        Countdown::EndsAtUs(at) => (Some(at), 0),
     };
     LeaseState { id, ttl: lease.ttl, ends_us, begins }
 }
@@ -207,8 +207,8 @@ impl Restoring {
             return None;
         }
         if ends_us.is_some() || !planted(Bug::ForgetNewLeases) {
-            let due = ends_us.map_or(LeaseDeadline::Tick(begins), LeaseDeadline::Time);
-            self.leases.insert_or_replace(id, Lease { ttl, deadline: due });
+            let countdown = ends_us.map_or(Countdown::StartsAtTick(begins), Countdown::EndsAtUs);
+            self.leases.insert_or_replace(id, Lease { ttl, countdown });
         }
         Some(())
     }
@@ -219,7 +219,7 @@ impl Restoring {
         let versions = versions.finish()?;
         // A snapshot does not list the keys of each lease, because every entry names its lease.
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
-            leases.attach(entry.key(), None, entry.head().lease);
+            leases.reassign_key(entry.key(), None, entry.head().lease);
         }
         Some(Store { versions, leases, limits, quota, users, has_own_id, only_renews: false })
     }

@@ -95,7 +95,7 @@ impl Versions {
     }
 
     /// The sum of the digests of all keys.
-    pub(super) const fn sum(&self) -> u64 {
+    pub(super) const fn digest_sum(&self) -> u64 {
         self.digest_sum
     }
 
@@ -366,7 +366,7 @@ impl Versions {
                 self.free_superseded(&(change.key().clone(), change.modified()));
             }
             if self.freeing_steps_in_oldest_revision == 2 * length {
-                self.changes.pop();
+                self.changes.pop_oldest();
                 self.freeing_steps_in_oldest_revision = 0;
             }
         }

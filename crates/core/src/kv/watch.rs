@@ -82,7 +82,7 @@ impl Watch {
 
     /// Returns a copy of the event for this watch, with the previous version only if the watch
     /// requests it.
-    pub(crate) fn view(&self, Event { entry, previous }: &Event) -> Event {
+    pub(crate) fn event_for_caller(&self, Event { entry, previous }: &Event) -> Event {
         let previous = previous.as_ref().filter(|_| self.with_previous);
         Event { entry: entry.clone(), previous: previous.cloned() }
     }

@@ -38,7 +38,7 @@ impl PartialOrd for SessionId {
 
 /// A mask for the low bits of a session id, which count the sessions that the gateway has opened
 /// since it started.
-const SESSION_COUNTER_BITS: u128 = 0xffff_ffff;
+const SESSION_COUNTER_MASK: u128 = 0xffff_ffff;
 
 impl SessionId {
     /// The first session of a gateway that has just started, made of the random `bytes`.
@@ -67,7 +67,7 @@ impl SessionId {
     /// it.
     #[must_use]
     pub fn life(self) -> Self {
-        Self(Uuid::from_u128(self.0.as_u128() & !SESSION_COUNTER_BITS))
+        Self(Uuid::from_u128(self.0.as_u128() & !SESSION_COUNTER_MASK))
     }
 
     /// Returns the session that the gateway opens to replace this session.
@@ -90,7 +90,7 @@ impl SessionId {
     /// The last session that the gateway can open before it must restart.
     #[must_use]
     pub fn last(self) -> Self {
-        Self(Uuid::from_u128(self.0.as_u128() | SESSION_COUNTER_BITS))
+        Self(Uuid::from_u128(self.0.as_u128() | SESSION_COUNTER_MASK))
     }
 }
 

@@ -12,9 +12,9 @@ use super::planted::{Bug, planted};
 pub struct Quorum {
     acceptors: BTreeSet<AcceptorId>,
     /// The number of replies needed in phase 1.
-    phase1: usize,
+    phase1_size: usize,
     /// The number of votes needed in phase 2.
-    phase2: usize,
+    phase2_size: usize,
 }
 
 /// The quorum sizes are not safe, or no set of replies can reach them.
@@ -65,7 +65,7 @@ impl Quorum {
         if phase1 + phase2 <= count {
             return Err(QuorumError::Disjoint { phase1, phase2, acceptors: count });
         }
-        Ok(Self { acceptors, phase1, phase2 })
+        Ok(Self { acceptors, phase1_size: phase1, phase2_size: phase2 })
     }
 
     /// Simple majorities for both phases.
@@ -76,7 +76,7 @@ impl Quorum {
         let majority = acceptors.len() / 2 + 1;
         if planted(Bug::HalfIsQuorum) {
             let half = acceptors.len().div_ceil(2);
-            return Ok(Self { acceptors, phase1: half, phase2: half });
+            return Ok(Self { acceptors, phase1_size: half, phase2_size: half });
         }
         Self::new(acceptors, majority, majority)
     }
@@ -90,25 +90,25 @@ impl Quorum {
     /// Replies needed for phase 1, and for a linearizable read.
     #[must_use]
     pub fn phase1(&self) -> usize {
-        self.phase1
+        self.phase1_size
     }
 
     /// Votes needed to choose a value.
     #[must_use]
     pub fn phase2(&self) -> usize {
-        self.phase2
+        self.phase2_size
     }
 
     /// Whether `tally` has enough replies for phase 1.
     #[must_use]
     pub fn is_phase1(&self, tally: &Tally) -> bool {
-        tally.count_members_of(self) >= self.phase1
+        tally.count_members_of(self) >= self.phase1_size
     }
 
     /// Whether `tally` has enough votes for phase 2.
     #[must_use]
     pub fn is_phase2(&self, tally: &Tally) -> bool {
-        tally.count_members_of(self) >= self.phase2
+        tally.count_members_of(self) >= self.phase2_size
     }
 }
 

@@ -32,7 +32,7 @@ impl History for Store {
     }
 
     fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
-        self.history(from)
+        self.entries_by_revision(from)
     }
 
     fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes {

@@ -28,10 +28,10 @@ const PAGE_HEADER_BYTES: usize = 8 + 2 + 2 + 4;
 const ELEMENT_HEADER_BYTES: usize = 16;
 
 // The kinds of pages.
-const BRANCH_PAGE: u16 = 1;
-const LEAF_PAGE: u16 = 2;
-const META_PAGE: u16 = 4;
-const FREELIST_PAGE: u16 = 16;
+const PAGE_KIND_BRANCH: u16 = 1;
+const PAGE_KIND_LEAF: u16 = 2;
+const PAGE_KIND_META: u16 = 4;
+const PAGE_KIND_FREELIST: u16 = 16;
 
 /// The flag that marks an element as a bucket.
 const BUCKET_FLAG: u32 = 1;
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(number(0, 8), id);
         used.extend(id..=id + overflow_pages);
         let key = |head: usize, at: usize| &page[head + number(at, 4)..][..number(at + 4, 4)];
-        if kind == usize::from(LEAF_PAGE) {
+        if kind == usize::from(PAGE_KIND_LEAF) {
             assert!(count >= 1, "leaf {id} is empty");
             return (1, key(PAGE_HEADER_BYTES, PAGE_HEADER_BYTES + 4));
         }
@@ -169,7 +169,7 @@ mod tests {
     fn a_page_that_is_named_twice_is_an_error() {
         let mut file = written(&pairs(150));
         for page in
-            file.chunks_mut(PAGE_BYTES).filter(|page| page[8..10] == BRANCH_PAGE.to_le_bytes())
+            file.chunks_mut(PAGE_BYTES).filter(|page| page[8..10] == PAGE_KIND_BRANCH.to_le_bytes())
         {
             let child = PAGE_HEADER_BYTES + 8;
             page.copy_within(child..child + 8, child + ELEMENT_HEADER_BYTES);

@@ -7,8 +7,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use bytes::{Buf as _, Bytes};
 
 use super::{
-    BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, PAGE_BYTES,
-    PAGE_HEADER_BYTES, Pair, meta_checksum,
+    BUCKET_FLAG, ELEMENT_HEADER_BYTES, MAGIC, PAGE_BYTES, PAGE_HEADER_BYTES, PAGE_KIND_BRANCH,
+    PAGE_KIND_LEAF, PAGE_KIND_META, Pair, meta_checksum,
 };
 
 /// The maximum depth of a tree. Real trees are far shallower, so a deeper one is damaged.
@@ -51,9 +51,9 @@ struct MetaPage {
     /// The file's page size, in bytes.
     page_bytes: usize,
     /// The id of the root page of the tree that lists the buckets.
-    root: u64,
+    root_page_id: u64,
     /// How many pages are in use.
-    pages: u64,
+    page_count: u64,
     /// The transaction id. The meta page with the higher id is the valid one.
     txid: u64,
 }
@@ -68,8 +68,9 @@ impl<R: Read + Seek> Reader<R> {
         let page_bytes = first.as_ref().map_or(PAGE_BYTES, |meta| meta.page_bytes);
         let second = read_meta_page_at(&mut file, page_bytes)?;
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
-        let MetaPage { page_bytes, root, pages, .. } = newest.ok_or(BoltError::Foreign)?;
-        Ok(Self { file, page_bytes, root_page_id: root, page_count: pages })
+        let MetaPage { page_bytes, root_page_id, page_count, .. } =
+            newest.ok_or(BoltError::Foreign)?;
+        Ok(Self { file, page_bytes, root_page_id, page_count })
     }
 
     /// Returns the minimum length of the file, in bytes, according to its meta page.
@@ -97,7 +98,7 @@ impl<R: Read + Seek> Reader<R> {
             visited_page_ids: BTreeSet::new(),
             path_from_root: vec![(root, 0)],
         };
-        while let Some((flags, key, value)) = buckets.element()? {
+        while let Some((flags, key, value)) = buckets.next_leaf_element()? {
             if flags == BUCKET_FLAG && key == name.as_bytes() {
                 return self.open_bucket(value);
             }
@@ -167,7 +168,7 @@ fn read_meta_page_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Opt
         return Ok(None);
     };
     head.advance(8);
-    if head.get_u16_le() != META_PAGE
+    if head.get_u16_le() != PAGE_KIND_META
         || sum.try_get_u64_le().ok() != Some(meta_checksum(described))
         || meta.get_u32_le() != MAGIC
     {
@@ -176,12 +177,12 @@ fn read_meta_page_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Opt
     meta.advance(4);
     let page_bytes = usize::try_from(meta.get_u32_le()).unwrap_or(0);
     meta.advance(4);
-    let root = meta.get_u64_le();
+    let root_page_id = meta.get_u64_le();
     meta.advance(16);
-    let pages = meta.get_u64_le();
+    let page_count = meta.get_u64_le();
     let txid = meta.get_u64_le();
     let is_possible = (1024..=PAGE_BYTES_MAX).contains(&page_bytes);
-    Ok(is_possible.then_some(MetaPage { page_bytes, root, pages, txid }))
+    Ok(is_possible.then_some(MetaPage { page_bytes, root_page_id, page_count, txid }))
 }
 
 /// A page in memory, and its byte offset in the file.
@@ -202,7 +203,7 @@ impl BoltPage {
         let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
         let kind = head.get_u16_le();
         let count = head.get_u16_le();
-        if kind != BRANCH_PAGE && kind != LEAF_PAGE {
+        if kind != PAGE_KIND_BRANCH && kind != PAGE_KIND_LEAF {
             return Err(damaged());
         }
         if number >= usize::from(count) {
@@ -217,7 +218,7 @@ impl BoltPage {
             let to = from.checked_add(length).filter(|to| *to <= self.bytes.len())?;
             Some(self.bytes.slice(from..to))
         };
-        let (flags, key, value) = if kind == BRANCH_PAGE {
+        let (flags, key, value) = if kind == PAGE_KIND_BRANCH {
             let offset = next();
             let key_len = next();
             (0, part(offset, key_len), part(8, 8))
@@ -230,7 +231,7 @@ impl BoltPage {
         };
         let flags = u32::try_from(flags).unwrap_or(u32::MAX);
         let element = (flags, key.ok_or_else(damaged)?, value.ok_or_else(damaged)?);
-        Ok(Some((kind == BRANCH_PAGE, element)))
+        Ok(Some((kind == PAGE_KIND_BRANCH, element)))
     }
 }
 
@@ -248,7 +249,7 @@ pub struct Pairs<'a, R> {
 
 impl<R: Read + Seek> Pairs<'_, R> {
     /// Returns the next leaf element of the tree, or `None` at its end.
-    fn element(&mut self) -> Result<Option<RawElement>, BoltError> {
+    fn next_leaf_element(&mut self) -> Result<Option<RawElement>, BoltError> {
         loop {
             let levels = self.path_from_root.len();
             let Some((page, next)) = self.path_from_root.last_mut() else { return Ok(None) };
@@ -276,7 +277,7 @@ impl<R: Read + Seek> Iterator for Pairs<'_, R> {
     type Item = Result<Pair, BoltError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let element = self.element().transpose()?;
+        let element = self.next_leaf_element().transpose()?;
         if element.is_err() {
             // Stop iterating, because nothing after a damaged page can be trusted.
             self.path_from_root.clear();

@@ -10,8 +10,8 @@ use std::mem;
 use bytes::{BufMut as _, Bytes};
 
 use super::{
-    BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, FREELIST_PAGE, LEAF_PAGE, MAGIC, META_PAGE,
-    PAGE_BYTES, PAGE_HEADER_BYTES, Pair, meta_checksum,
+    BUCKET_FLAG, ELEMENT_HEADER_BYTES, MAGIC, PAGE_BYTES, PAGE_HEADER_BYTES, PAGE_KIND_BRANCH,
+    PAGE_KIND_FREELIST, PAGE_KIND_LEAF, PAGE_KIND_META, Pair, meta_checksum,
 };
 
 /// The id of the page with the list of free pages.
@@ -62,7 +62,7 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
         buckets.sort_by(|one, other| one.key.cmp(&other.key));
         let root = encode_padded_page(ROOT_PAGE_ID, &buckets);
         assert_eq!(root.len(), PAGE_BYTES, "small buckets fit into a page");
-        let free = pad_to_page_size(page_header(FREELIST_PAGE_ID, FREELIST_PAGE, 0, 0));
+        let free = pad_to_page_size(page_header(FREELIST_PAGE_ID, PAGE_KIND_FREELIST, 0, 0));
         // The second meta page gets the lower transaction id, so the first one is the valid one.
         let first =
             VecDeque::from([encode_meta_page(2, next), encode_meta_page(1, next), free, root]);
@@ -230,7 +230,7 @@ impl Element {
     }
 
     /// Returns the space that the element takes in a page, including its header.
-    fn bytes(&self) -> usize {
+    fn encoded_len(&self) -> usize {
         ELEMENT_HEADER_BYTES + self.key.len() + self.value().len()
     }
 }
@@ -243,7 +243,7 @@ const fn elements_per_page_min(level: usize) -> usize {
 
 /// Returns whether these elements fit into one page.
 fn fits_in_one_page(elements: &[Element]) -> bool {
-    PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE_BYTES
+    PAGE_HEADER_BYTES + elements.iter().map(Element::encoded_len).sum::<usize>() <= PAGE_BYTES
 }
 
 /// Encodes a page of a tree, padded to a multiple of the page size.
@@ -255,11 +255,15 @@ fn encode_padded_page(id: u64, elements: &[Element]) -> Vec<u8> {
 fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
     let is_branch =
         elements.iter().any(|element| matches!(element.content, ElementContent::Page(_)));
-    let bytes = PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>();
+    let bytes = PAGE_HEADER_BYTES + elements.iter().map(Element::encoded_len).sum::<usize>();
     let overflow_pages = to_u32(bytes.div_ceil(PAGE_BYTES) - 1);
     let count = u16::try_from(elements.len()).expect("a page has at most a few hundred elements");
-    let mut page =
-        page_header(id, if is_branch { BRANCH_PAGE } else { LEAF_PAGE }, count, overflow_pages);
+    let mut page = page_header(
+        id,
+        if is_branch { PAGE_KIND_BRANCH } else { PAGE_KIND_LEAF },
+        count,
+        overflow_pages,
+    );
     // The offset of each key is relative to the header of its own element.
     let mut at = ELEMENT_HEADER_BYTES * elements.len();
     for element in elements {
@@ -279,7 +283,7 @@ fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
                 page.put_u32_le(value);
             }
         }
-        at = at + element.bytes() - 2 * ELEMENT_HEADER_BYTES;
+        at = at + element.encoded_len() - 2 * ELEMENT_HEADER_BYTES;
     }
     for element in elements {
         page.extend_from_slice(&element.key);
@@ -301,10 +305,10 @@ fn page_header(id: u64, kind: u16, count: u16, overflow_pages: u32) -> Vec<u8> {
 /// with the higher id is the valid one.
 fn encode_meta_page(txid: u64, pages: u64) -> Vec<u8> {
     /// The version of bbolt's file format.
-    const VERSION: u32 = 2;
-    let mut page = page_header(txid % 2, META_PAGE, 0, 0);
+    const FILE_FORMAT_VERSION: u32 = 2;
+    let mut page = page_header(txid % 2, PAGE_KIND_META, 0, 0);
     page.put_u32_le(MAGIC);
-    page.put_u32_le(VERSION);
+    page.put_u32_le(FILE_FORMAT_VERSION);
     page.put_u32_le(to_u32(PAGE_BYTES));
     page.put_u32_le(0);
     for field in [ROOT_PAGE_ID, 0, FREELIST_PAGE_ID, pages, txid] {

@@ -136,7 +136,7 @@ impl Segments {
         recycler.submit(Job::Prepare)?;
         // Close the reader's cached files. The same reader is used again when the segments are
         // reopened, and the files may have been replaced since.
-        reader.close(|_| true);
+        reader.close_cached_files_if(|_| true);
         // The end marker file records the newest segment that was written. If that segment is
         // missing, list it anyway. The journal then sees a truncated segment, and reports the loss.
         live_generations.extend(
@@ -173,10 +173,14 @@ impl Segments {
 
     /// Removes a segment from the journal. A background thread then deletes its file or, if
     /// `may_reuse` is true, may keep the file for a future segment.
-    fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
+    fn remove_segment(
+        &mut self,
+        generation: Generation,
+        may_reuse: bool,
+    ) -> Result<(), StorageError> {
         self.recycler.take_failure()?;
         self.live_generations.remove(&generation);
-        self.reader.close(|other| other == generation);
+        self.reader.close_cached_files_if(|other| other == generation);
         Ok(self.recycler.submit(Job::Retire(generation, may_reuse))?)
     }
 
@@ -260,7 +264,7 @@ impl Storage for Segments {
     ) -> Result<(), StorageError> {
         let count = total_bytes(parts);
         let writer = self.writer(generation)?;
-        Ok(writer.write(offset, parts).map_err(DiskError::writing(
+        Ok(writer.write(offset, parts).map_err(DiskError::io_needing_space(
             "write",
             writer.path(),
             count,
@@ -278,11 +282,11 @@ impl Storage for Segments {
     }
 
     fn retire(&mut self, generation: Generation) -> Result<(), StorageError> {
-        self.release(generation, true)
+        self.remove_segment(generation, true)
     }
 
     fn discard(&mut self, generation: Generation) -> Result<(), StorageError> {
-        self.release(generation, false)
+        self.remove_segment(generation, false)
     }
 
     fn reserve(&mut self, segments: usize) -> bool {
@@ -384,7 +388,7 @@ fn is_copy_on_write(file_system: &StatFs) -> bool {
 /// Fails with a disk-full error unless `dir` has `bytes` of free space. Simply trying the write
 /// would briefly take the last free bytes away from other writers.
 pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
-    let full = || DiskError::writing("reserve", dir, bytes)(rustix::io::Errno::NOSPC);
+    let full = || DiskError::io_needing_space("reserve", dir, bytes)(rustix::io::Errno::NOSPC);
     (free_bytes(dir) >= bytes).then_some(()).ok_or_else(full)
 }
 

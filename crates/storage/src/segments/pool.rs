@@ -158,7 +158,8 @@ impl SegmentPool {
         let bytes = self.segment_bytes + END_MARK_BYTES;
         self.recreate_lost_folder()?;
         check_space(&self.dir, bytes)?;
-        let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
+        let file =
+            File::create(path).map_err(DiskError::io_needing_space("create", path, bytes))?;
         // On btrfs, preallocation reserves space for later writes only if copy-on-write is disabled
         // for the file. Other file systems refuse or ignore the flag.
         ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW)).ok();
@@ -167,17 +168,18 @@ impl SegmentPool {
             // Some file systems do not support `fallocate`. There, the zeros that are written below
             // allocate the space.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
-            Err(error) => return Err(DiskError::writing("reserve", path, bytes)(error)),
+            Err(error) => return Err(DiskError::io_needing_space("reserve", path, bytes)(error)),
         };
         // The first write to a preallocated block changes metadata, which makes its sync slower.
         // That would delay votes, so an acceptor's file is filled with zeros now. A learner's file
         // is not: no response waits for its log, and the zeros would only double the bytes written.
         if !is_reserved || matches!(self.write_mode, WriteMode::Direct) {
-            self.fill_with_zeros(path).map_err(DiskError::writing("write", path, bytes))?;
+            self.fill_with_zeros(path)
+                .map_err(DiskError::io_needing_space("write", path, bytes))?;
         }
         file.write_all_at(&END_MARK, self.segment_bytes)
-            .map_err(DiskError::writing("write", path, bytes))?;
-        file.sync_all().map_err(DiskError::writing("sync", path, bytes))
+            .map_err(DiskError::io_needing_space("write", path, bytes))?;
+        file.sync_all().map_err(DiskError::io_needing_space("sync", path, bytes))
     }
 
     /// Fills the segment with zeros, in small direct writes. The page cache would write them all

@@ -18,14 +18,14 @@ pub(super) struct ReadAhead {
     /// The segment that is being replayed, and its prefetched bytes.
     current: Option<(Generation, Bytes)>,
     /// The thread that is reading the next segment.
-    next: Option<JoinHandle<Option<(Generation, Bytes)>>>,
+    pending_read: Option<JoinHandle<Option<(Generation, Bytes)>>>,
 }
 
 impl ReadAhead {
     /// Waits for the pending read, makes its segment the current one, and starts reading `next`.
     pub(super) fn advance(&mut self, reader: &Reader, next: Option<Generation>) {
         self.current = self.wait_for_pending_read();
-        self.next = next.and_then(|next| {
+        self.pending_read = next.and_then(|next| {
             let reader = reader.clone();
             let read = move || Some((next, reader.bytes(next, 0, READ_AHEAD_BYTES_MAX).ok()?));
             thread::Builder::new().name("replay".into()).spawn(read).ok()
@@ -46,7 +46,7 @@ impl ReadAhead {
     }
 
     fn wait_for_pending_read(&mut self) -> Option<(Generation, Bytes)> {
-        self.next.take()?.join().ok()?
+        self.pending_read.take()?.join().ok()?
     }
 }
 

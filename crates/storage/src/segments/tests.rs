@@ -219,7 +219,7 @@ fn a_segment_that_cannot_be_deleted_is_reported_and_stops_the_recycler() {
 #[test]
 fn a_full_disk_is_reported_with_the_path_and_the_bytes() {
     let full = io::Error::from(io::ErrorKind::StorageFull);
-    let error = DiskError::writing("write", Path::new("journal/spare-1.tmp"), 4096)(full);
+    let error = DiskError::io_needing_space("write", Path::new("journal/spare-1.tmp"), 4096)(full);
     let message = error.to_string();
     assert_eq!(message, "the disk is full: journal/spare-1.tmp needs 4096 bytes more");
 }

@@ -19,8 +19,8 @@ fn read_all(bytes: &[u8]) -> Result<StateMachine, BackupError> {
 #[test]
 fn a_backup_contains_the_whole_state() {
     for slots in [0, 1, 8] {
-        let (bytes, log) = backup_of(slots);
-        assert_eq!(read_all(&bytes).unwrap(), log, "{slots} slots");
+        let (bytes, state_machine) = backup_of(slots);
+        assert_eq!(read_all(&bytes).unwrap(), state_machine, "{slots} slots");
     }
 }
 
@@ -55,8 +55,8 @@ fn a_changed_byte_is_found_with_its_part() {
 
 #[test]
 fn parts_that_are_missing_repeated_or_added_are_noticed() {
-    let (bytes, log) = backup_of(3);
-    let mut after = log;
+    let (bytes, state_machine) = backup_of(3);
+    let mut after = state_machine;
     let more = slots_part(vec![StoredEntry::from(&deliver(&mut after))]);
     let (without_end, end) = bytes.split_at(bytes.len() - end_part().len());
     let packed = u32::from_le_bytes(*bytes[MAGIC_BYTES + 1..].first_chunk().unwrap());

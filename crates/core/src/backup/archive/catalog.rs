@@ -418,9 +418,12 @@ impl Span {
             .keys()
             .next()
             .copied()
-            .filter(|object_id| object_id.response == BASE_RESPONSE_NUMBER);
-        let base =
-            base.unwrap_or(ObjectId { response: BASE_RESPONSE_NUMBER, number: 0, is_last: false });
+            .filter(|object_id| object_id.response_number == BASE_RESPONSE_NUMBER);
+        let base = base.unwrap_or(ObjectId {
+            response_number: BASE_RESPONSE_NUMBER,
+            number: 0,
+            is_last: false,
+        });
         let first = match chain.completed_ms.map(|_| chain.first_head(bucket)) {
             Some(Err(error)) if !is_unreachable(&error) => head_of(base),
             marked => marked,

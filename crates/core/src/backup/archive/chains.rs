@@ -50,7 +50,7 @@ impl Chain {
     pub fn all(bucket: &impl Bucket) -> io::Result<Vec<Self>> {
         let mut chains = BTreeMap::<String, Self>::new();
         for (name, bytes, at_ms) in bucket.list()? {
-            let (folder, object_id) = ObjectId::of(&name).unzip();
+            let (folder, object_id) = ObjectId::parse_name(&name).unzip();
             let Some(folder) = folder.or_else(|| name.strip_suffix(COMPLETION_MARKER_SUFFIX))
             else {
                 continue;
@@ -132,7 +132,7 @@ impl Chain {
     fn has_base(&self) -> bool {
         self.last_object_of_each_response()
             .next()
-            .is_some_and(|last| last.response == BASE_RESPONSE_NUMBER)
+            .is_some_and(|last| last.response_number == BASE_RESPONSE_NUMBER)
     }
 
     /// Returns the last object of the full backup and of each increment, in order. Interrupted

@@ -56,18 +56,23 @@ pub struct Head {
 }
 
 impl Head {
-    /// Returns the header that describes the state `log`. It leaves `tip.anchor` unset, so call
+    /// Returns the header that describes `state_machine`. It leaves `tip.anchor` unset, so call
     /// [`anchored`](Self::anchored) next.
     #[must_use]
-    pub fn of(epoch: &Epoch, log: &StateMachine, at_ms: u64) -> Self {
+    pub fn of(epoch: &Epoch, state_machine: &StateMachine, at_ms: u64) -> Self {
         let cluster = epoch.id().founded.0;
         Self {
-            tip: Tip { cluster, slot: log.slot(), hash: log.hash(), anchor: None },
+            tip: Tip {
+                cluster,
+                slot: state_machine.slot(),
+                hash: state_machine.hash(),
+                anchor: None,
+            },
             name: epoch.cluster.clone(),
-            index: log.index(),
-            revision: log.store().revision(),
+            index: state_machine.index(),
+            revision: state_machine.store().revision(),
             at_ms,
-            jumped_ms: log.jumped_ms,
+            jumped_ms: state_machine.jumped_ms,
         }
     }
 

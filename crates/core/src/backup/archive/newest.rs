@@ -43,7 +43,7 @@ impl Catalog {
             let increments = chain
                 .objects
                 .iter()
-                .filter(|(object_id, _)| object_id.response != BASE_RESPONSE_NUMBER);
+                .filter(|(object_id, _)| object_id.response_number != BASE_RESPONSE_NUMBER);
             let mut responses = chain
                 .last_object_of_each_response()
                 .map(|last| ResponseDownload::new(bucket, &chain.name, last));
@@ -112,7 +112,7 @@ impl LaterChanges {
                         && entry.slot > after
                         && let Ok(Request::Users(edit)) = Request::decode(request)
                     {
-                        self.users.extend(edit.restricts().cloned());
+                        self.users.extend(edit.restricted_user_or_role().cloned());
                     }
                 }
             }

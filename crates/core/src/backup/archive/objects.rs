@@ -25,7 +25,7 @@ pub(super) const BASE_RESPONSE_NUMBER: u64 = 0;
 pub(super) struct ObjectId {
     /// Which learner response the object belongs to: 0 for the full backup, and higher for
     /// increments.
-    pub(super) response: u64,
+    pub(super) response_number: u64,
     /// The number of the object in the response, from 0.
     pub(super) number: u64,
     /// Whether this is the last object of its response. Its name then ends with `-end`.
@@ -36,7 +36,7 @@ impl ObjectId {
     /// Returns the object's full name in the bucket, inside the folder `chain`.
     pub(super) fn name_in(self, chain: &str) -> String {
         let end = if self.is_last { "-end" } else { "" };
-        format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
+        format!("{chain}/{:010}-{:06}{end}", self.response_number, self.number)
     }
 
     /// Returns all objects of the same response, up to and including this one.
@@ -46,12 +46,12 @@ impl ObjectId {
 
     /// Parses an object's `name` into its chain and position. `None` if no archiver writes such a
     /// name.
-    pub(super) fn of(name: &str) -> Option<(&str, Self)> {
+    pub(super) fn parse_name(name: &str) -> Option<(&str, Self)> {
         let (chain, rest) = name.split_once('/')?;
         let mut fields = rest.split('-');
-        let response = fields.next()?.parse().ok()?;
+        let response_number = fields.next()?.parse().ok()?;
         let number = fields.next()?.parse().ok()?;
-        let object_id = Self { response, number, is_last: fields.next().is_some() };
+        let object_id = Self { response_number, number, is_last: fields.next().is_some() };
         (object_id.name_in(chain) == name).then_some((chain, object_id))
     }
 }
@@ -95,7 +95,7 @@ impl<'a, B: Bucket, R: Read> UploadingReader<'a, B, R> {
         response: R,
         object_bytes: usize,
     ) -> io::Result<UncommittedUpload> {
-        let next_object = ObjectId { response: number, number: 0, is_last: false };
+        let next_object = ObjectId { response_number: number, number: 0, is_last: false };
         let mut upload = Self {
             bucket,
             chain,

@@ -63,7 +63,7 @@ impl<W: Read> Extract<W> {
             .chain(Cursor::new(end_part()));
         Ok(Backup {
             value_check: ListCheck::before(&self.log),
-            log: self.log,
+            state_machine: self.log,
             ..Backup::open(file)?
         })
     }
@@ -116,7 +116,7 @@ pub(super) fn replay<W: Write>(
 ) -> Result<Extract<W>, ArchiveError> {
     let mut responses = chain.last_object_of_each_response();
     let Some(base) =
-        responses.next().filter(|object_id| object_id.response == BASE_RESPONSE_NUMBER)
+        responses.next().filter(|object_id| object_id.response_number == BASE_RESPONSE_NUMBER)
     else {
         let why = format!("the last object of the base of {} is missing", chain.name);
         return Err(ArchiveError::Broken(io::Error::other(why), None));
@@ -166,10 +166,10 @@ impl<W: Write> Replay<W> {
         while let Some(entries) = backup.slots().map_err(to_io_error)? {
             write_values(&mut values, &entries.iter().map(StoredEntry::from).collect::<Vec<_>>())?;
         }
-        let Backup { log, contents: Contents { epoch, .. }, .. } = backup;
-        verify_hash(&log, &last_verified)?;
+        let Backup { state_machine, contents: Contents { epoch, .. }, .. } = backup;
+        verify_hash(&state_machine, &last_verified)?;
         let extract = Extract {
-            log,
+            log: state_machine,
             at_ms: last_verified.at_ms,
             values,
             epoch,
@@ -235,8 +235,9 @@ impl<W: Write> Replay<W> {
             ..entry.clone()
         };
         let fits = |count: &usize| {
-            let mut log = self.extract.log.clone();
-            deliver(&mut log, &first(*count)).is_ok() && !self.target.is_passed_by(entry, &log)
+            let mut state_machine = self.extract.log.clone();
+            deliver(&mut state_machine, &first(*count)).is_ok()
+                && !self.target.is_passed_by(entry, &state_machine)
         };
         let count = (1..commands.len()).collect::<Vec<_>>().partition_point(fits);
         let count = (count + usize::from(planted(Bug::StopOneCommandLate))).min(commands.len());
@@ -299,19 +300,20 @@ pub(super) fn read_next_entries(increment: &mut impl Read) -> io::Result<Option<
     }
 }
 
-/// Applies `entry` to `log`. Fails unless the entry is for the next slot.
-fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
-    if entry.slot != log.slot().next() {
-        let why = format!("an earlier object, with the slot {}, is missing", log.slot().next());
+/// Applies `entry` to `state_machine`. Fails unless the entry is for the next slot.
+fn deliver(state_machine: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
+    if entry.slot != state_machine.slot().next() {
+        let why =
+            format!("an earlier object, with the slot {}, is missing", state_machine.slot().next());
         return Err(io::Error::other(why));
     }
-    let delivered = log.deliver(entry.slot, entry.ballot, entry.batch.clone());
+    let delivered = state_machine.deliver(entry.slot, entry.ballot, entry.batch.clone());
     Ok(Entry { delivered: delivered.map_err(io::Error::other)?, at_ms: entry.at_ms })
 }
 
-/// Fails unless the replayed state `log` has the hash that the archive recorded in `head`.
-fn verify_hash(log: &StateMachine, head: &Head) -> Result<(), ReplayError> {
-    let is_same = (log.slot(), log.hash()) == (head.tip.slot, head.tip.hash);
+/// Fails unless the replayed `state_machine` has the hash that the archive recorded in `head`.
+fn verify_hash(state_machine: &StateMachine, head: &Head) -> Result<(), ReplayError> {
+    let is_same = (state_machine.slot(), state_machine.hash()) == (head.tip.slot, head.tip.hash);
     if is_same { Ok(()) } else { Err(ReplayError::HashMismatch) }
 }
 

@@ -29,6 +29,7 @@ pub(super) struct TableDraft<'a> {
 struct EntriesBeforeEdit<T>(BTreeMap<String, Option<T>>);
 
 impl<'a> TableDraft<'a> {
+    /// Begins an edit of `table`, whose index is `index`.
     pub(super) fn of(table: &'a mut Table, index: &'a mut UserIndex) -> Self {
         let was_enabled = table.is_enabled;
         let last_number = table.last_number;
@@ -89,6 +90,7 @@ impl<'a> TableDraft<'a> {
         ended
     }
 
+    /// Returns the table to its state before the edit.
     pub(super) fn undo(self) {
         self.table.is_enabled = self.was_enabled;
         self.table.last_number = self.last_number_before_edit;
@@ -109,6 +111,7 @@ impl<T: Clone + PartialEq> EntriesBeforeEdit<T> {
         all
     }
 
+    /// Whether any saved entry differs from the current entry of that name in `all`.
     fn differ_from(&self, all: &BTreeMap<String, T>) -> bool {
         self.0.iter().any(|(name, old)| old.as_ref() != all.get(name))
     }
@@ -126,6 +129,7 @@ impl<T: Clone + PartialEq> EntriesBeforeEdit<T> {
         })
     }
 
+    /// Puts the saved entries back into `all`, and removes the entries that the edit has added.
     fn restore(self, all: &mut BTreeMap<String, T>) {
         for (name, old) in self.0 {
             match old {

@@ -64,7 +64,7 @@ pub enum Edit {
 impl Edit {
     /// Returns the name of the user or role that may lose a credential or a permission by this
     /// edit.
-    pub(crate) const fn restricts(&self) -> Option<&String> {
+    pub(crate) const fn restricted_user_or_role(&self) -> Option<&String> {
         match self {
             Self::DeleteUser(name)
             | Self::SetPassword(name, _)
@@ -125,12 +125,13 @@ impl Table {
 impl TableDraft<'_> {
     /// Applies an edit, and checks the resulting table. After a refusal the draft may be half
     /// changed, and the caller must undo it.
-    pub(super) fn edit(&mut self, edit: &Edit) -> EditResult {
+    pub(super) fn apply_and_validate(&mut self, edit: &Edit) -> EditResult {
         self.apply(edit)?;
         self.table.check_root_user().map_err(|_| Refusal::InvalidUsers)?;
         if self.encoded_table_bytes() > TABLE_BYTES_MAX { Err(Refusal::UsersFull) } else { Ok(()) }
     }
 
+    /// Makes the change that `edit` describes. `apply_and_validate` then checks the whole table.
     fn apply(&mut self, edit: &Edit) -> EditResult {
         match edit {
             Edit::Enable(is_enabled) => self.set_auth_enabled(*is_enabled),

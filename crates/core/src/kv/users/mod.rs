@@ -162,7 +162,7 @@ impl Users {
     /// Applies `edit` atomically. The version rises only if the table really changes.
     fn edit_table(&mut self, edit: &Edit) -> Result<(), Refusal> {
         let mut draft = TableDraft::of(Arc::make_mut(&mut self.table), &mut self.index);
-        let edited = draft.edit(edit);
+        let edited = draft.apply_and_validate(edit);
         if edited.is_err() || !draft.is_changed() {
             draft.undo();
             return edited;

@@ -118,7 +118,7 @@ impl Table {
             let permissions = self.roles_of(user).flat_map(|role| &role.permissions);
             permissions.filter(is_wanted).map(|permission| permission.keys.clone()).collect()
         };
-        Scope::of_ranges(ranges(|it| it.may_read), ranges(|it| it.may_write))
+        Scope::from_ranges(ranges(|it| it.may_read), ranges(|it| it.may_write))
     }
 
     /// Returns the permissions of `user` that are not about keys.

@@ -110,8 +110,8 @@ pub struct Client {
     watches_awaiting_creation: BTreeSet<WatchId>,
     /// The streams that may have a flow-control grant or a progress request to send to the learner.
     streams_to_flush: BTreeSet<StreamId>,
-    /// When to check the streams next for stalls and idleness. `None` while the client has neither
-    /// streams nor channels.
+    /// When [`Client::tick`] next checks the callers' watch streams for stalls and idleness. `None`
+    /// until a stream is opened, and again once a check has found no stream left.
     next_stream_check_at: Option<Instant>,
 }
 
@@ -160,7 +160,7 @@ impl Client {
                 // Only mark the watch for now. Its `Canceled` notice may have to wait for its
                 // `Created` notice, or for the rest of a large revision that is being delivered in
                 // pieces.
-                if let Some(watcher) = self.watcher(id) {
+                if let Some(watcher) = self.watcher_mut(id) {
                     watcher.is_canceled = true;
                     self.finish_cancel(now, id, out);
                 }
@@ -292,7 +292,7 @@ impl Client {
         while self.watches_awaiting_creation.len() < self.settings.batch_watches
             && let Some(id) = self.unsent_watches.pop_first()
         {
-            let Some(watcher) = self.watcher(id) else { continue };
+            let Some(watcher) = self.watcher_mut(id) else { continue };
             let create =
                 ToHub::Create { id, watch: watcher.watch.clone(), from: watcher.next_revision };
             out.push(Effect::Send(channel, create));

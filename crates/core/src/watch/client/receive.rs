@@ -128,8 +128,8 @@ impl Client {
         let mut events = BTreeMap::<WatchId, Vec<Event>>::new();
         for Match { event, watches } in matches {
             for id in watches {
-                let Some(watcher) = self.watcher(id) else { continue };
-                events.entry(id).or_default().push(watcher.watch.view(&event));
+                let Some(watcher) = self.watcher_mut(id) else { continue };
+                events.entry(id).or_default().push(watcher.watch.event_for_caller(&event));
                 watcher.advance(revision.next());
                 watcher.notified_at = now;
             }
@@ -172,7 +172,7 @@ impl Client {
         stream.notify(now, revision, Notice::Progress(revision), out);
     }
 
-    pub(super) fn watcher(&mut self, id: WatchId) -> Option<&mut Watcher> {
+    pub(super) fn watcher_mut(&mut self, id: WatchId) -> Option<&mut Watcher> {
         self.streams.get_mut(&id.stream)?.watchers.get_mut(&id.number)
     }
 }

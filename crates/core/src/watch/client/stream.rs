@@ -138,6 +138,7 @@ impl Stream {
         }
     }
 
+    /// Adds a watch. Its `number` must be higher than those of the stream's other watches.
     pub(super) fn insert(&mut self, number: u64, watcher: Watcher) {
         let is_last = self.watchers.last_key_value().is_none_or(|(last, _)| *last < number);
         assert!(is_last, "the numbers of a stream's watches rise");

@@ -47,7 +47,7 @@ impl Hub {
         let page = from..self.history_page_end;
         let readers = readers.into_iter().filter(|(next, _)| page.contains(next));
         for key in self.send_history_page(store, from, readers.map(|(_, key)| key).collect(), out) {
-            if let Some(watcher) = self.watcher(key) {
+            if let Some(watcher) = self.watcher_mut(key) {
                 watcher.next_revision = page.end;
             }
             self.mark_caught_up_if_complete(key, out);
@@ -74,7 +74,7 @@ impl Hub {
         }
         stream.watches_catching_up.remove(&key.number);
         self.caught_up_watches.insert(&watcher.watch.keys, key);
-        out.push(key.stream.send(FromHub::Current(key.id(), watcher.next_revision)));
+        out.push(key.stream.send_effect(FromHub::Current(key.id(), watcher.next_revision)));
         true
     }
 
@@ -91,7 +91,7 @@ impl Hub {
         watcher.next_revision = watcher.next_revision.max(from);
         stream.watches_catching_up.insert(key.number);
         self.streams_to_flush.insert(key.stream);
-        out.push(key.stream.send(FromHub::Behind(key.id(), watcher.next_revision)));
+        out.push(key.stream.send_effect(FromHub::Behind(key.id(), watcher.next_revision)));
     }
 
     /// Returns the watches that are catching up and that flow control allows to receive more, each
@@ -105,7 +105,7 @@ impl Hub {
                 .watches_catching_up
                 .iter()
                 .filter_map(|number| stream.watchers.get_key_value(number));
-            behind.map(|(number, watcher)| (watcher.next_revision, key.watch(*number)))
+            behind.map(|(number, watcher)| (watcher.next_revision, key.watch_key(*number)))
         });
         readers.collect()
     }
@@ -121,7 +121,7 @@ impl Hub {
     ) -> BTreeSet<WatchKey> {
         let mut index = WatchIndex::default();
         for &key in &readers {
-            if let Some(watcher) = self.watcher(key) {
+            if let Some(watcher) = self.watcher_mut(key) {
                 index.insert(&watcher.watch.keys, key);
             }
         }
@@ -151,7 +151,7 @@ impl Hub {
         self.remove_watch(key);
         let revision = self.revision;
         let oldest = store.compacted();
-        out.push(key.stream.send(FromHub::Compacted { id: key.id(), revision, oldest }));
+        out.push(key.stream.send_effect(FromHub::Compacted { id: key.id(), revision, oldest }));
     }
 }
 

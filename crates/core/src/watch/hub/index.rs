@@ -64,7 +64,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
     }
 
     /// Adds the watches whose range contains `key` to `found`.
-    pub(super) fn matching(&self, key: &[u8], found: &mut Vec<T>) {
+    pub(super) fn collect_matching(&self, key: &[u8], found: &mut Vec<T>) {
         self.visit_candidate_ranges(key, &mut |node| {
             if node.end.includes(key) {
                 found.extend(&node.watches);
@@ -261,7 +261,7 @@ mod tests {
             }
 
             let mut found = Vec::new();
-            index.matching(&key, &mut found);
+            index.collect_matching(&key, &mut found);
             prop_assert_eq!(index.contains(&key), !found.is_empty());
             found.sort_unstable();
             let expected = kept.iter().filter(|(_, keys)| keys.contains(&key)).map(|it| it.0);

@@ -62,7 +62,7 @@ impl Hub {
             index.insert(&watcher.watch.keys, key);
             let (transfer, piece) =
                 Transfer::begin(key.number, &watcher.watch, changes, &self.settings);
-            out.push(key.stream.send(FromHub::Piece { id: key.id(), piece, charge: 0 }));
+            out.push(key.stream.send_effect(FromHub::Piece { id: key.id(), piece, charge: 0 }));
             stream.transfer = Some(transfer);
             stream.send_pieces(key.stream, &self.settings, out);
         }
@@ -82,7 +82,7 @@ impl Hub {
         let mut matching = Vec::new();
         for (position, event) in changes.events.iter().enumerate() {
             matching.clear();
-            index.matching(event.entry.key().as_bytes(), &mut matching);
+            index.collect_matching(event.entry.key().as_bytes(), &mut matching);
             for &key in &matching {
                 let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
                 let Some(watcher) = stream.watchers.get(&key.number) else { continue };

@@ -222,7 +222,7 @@ impl Hub {
                     required_quorum_round: round,
                 });
             }
-            ToHub::Cancel(id) => self.remove_watch(key.watch(id.number)),
+            ToHub::Cancel(id) => self.remove_watch(key.watch_key(id.number)),
             ToHub::Close(_) => self.remove_stream(key),
             ToHub::Credit(_, bytes) => {
                 stream.credit_bytes = stream.credit_bytes.saturating_add(bytes);
@@ -231,7 +231,7 @@ impl Hub {
             ToHub::Reclaim(id, bytes) => {
                 let bytes = bytes.min(stream.credit_bytes);
                 stream.credit_bytes -= bytes;
-                out.push(key.send(FromHub::Returned(id, bytes)));
+                out.push(key.send_effect(FromHub::Returned(id, bytes)));
             }
             ToHub::AskProgress(_, floor) => stream.requested_progress_revision = Some(floor),
         }
@@ -321,8 +321,8 @@ impl Hub {
             let next = from.unwrap_or(self.revision.next());
             stream.watchers.insert(number, Watcher { watch, next_revision: next });
             stream.watches_catching_up.insert(number);
-            out.push(key.send(FromHub::Created(key.watch(number).id(), self.revision)));
-            self.mark_caught_up_if_complete(key.watch(number), out);
+            out.push(key.send_effect(FromHub::Created(key.watch_key(number).id(), self.revision)));
+            self.mark_caught_up_if_complete(key.watch_key(number), out);
         }
     }
 
@@ -336,11 +336,11 @@ impl Hub {
             .take_if(|floor| is_current && *floor <= self.revision)
             .is_some()
         {
-            out.push(key.send(FromHub::Progress(key.id, self.revision)));
+            out.push(key.send_effect(FromHub::Progress(key.id, self.revision)));
         }
     }
 
-    fn watcher(&mut self, key: WatchKey) -> Option<&mut Watcher> {
+    fn watcher_mut(&mut self, key: WatchKey) -> Option<&mut Watcher> {
         self.streams.get_mut(&key.stream)?.watchers.get_mut(&key.number)
     }
 
@@ -354,7 +354,7 @@ impl Hub {
 
     fn remove_stream(&mut self, key: StreamKey) {
         for (number, watcher) in self.streams.remove(&key).unwrap_or_default().watchers {
-            self.caught_up_watches.remove(&watcher.watch.keys, key.watch(number));
+            self.caught_up_watches.remove(&watcher.watch.keys, key.watch_key(number));
         }
     }
 }

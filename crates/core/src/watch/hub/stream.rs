@@ -29,12 +29,12 @@ pub(super) struct WatchKey {
 
 impl StreamKey {
     /// Returns the key of this stream's watch with this `number`.
-    pub(super) const fn watch(self, number: u64) -> WatchKey {
+    pub(super) const fn watch_key(self, number: u64) -> WatchKey {
         WatchKey { stream: self, number }
     }
 
     /// Returns the effect that sends `message` on this stream's channel.
-    pub(super) const fn send(self, message: FromHub) -> Effect {
+    pub(super) const fn send_effect(self, message: FromHub) -> Effect {
         Effect::Send(self.channel, message)
     }
 }
@@ -131,14 +131,14 @@ impl Stream {
         while let Some(transfer) = &mut self.transfer
             && (self.credit_bytes >= settings.piece_bytes || transfer.has_sent_all_events())
         {
-            let id = key.watch(transfer.watch_number()).id();
+            let id = key.watch_key(transfer.watch_number()).id();
             let is_last = transfer.has_sent_all_events();
             let piece = transfer.next_piece(settings.piece_bytes);
             // Charge at most `piece_bytes`. The header (`Outline`) of an event with a long key can
             // be larger than that, because keys are never split.
             let charge = piece.bytes().min(settings.piece_bytes);
             self.credit_bytes -= charge;
-            out.push(key.send(FromHub::Piece { id, piece, charge }));
+            out.push(key.send_effect(FromHub::Piece { id, piece, charge }));
             if is_last {
                 self.transfer = None;
             }

@@ -48,7 +48,7 @@ impl Transfer {
                 .events
                 .iter()
                 .filter(|event| watch.wants(&event.entry))
-                .map(|event| watch.view(event))
+                .map(|event| watch.event_for_caller(event))
         };
         let encoded_len = wanted().map(|event| length_as_u64((settings.encoded_len)(&event))).sum();
         let begin = Piece::Begin { revision: changes.revision, encoded_len };
@@ -113,7 +113,10 @@ impl Transfer {
     }
 
     fn peek_next_event(&self) -> Option<Event> {
-        self.changes.events.get(self.next_event_position).map(|event| self.watch.view(event))
+        self.changes
+            .events
+            .get(self.next_event_position)
+            .map(|event| self.watch.event_for_caller(event))
     }
 
     /// Moves to the first event at or after the position `start` that matches the watch.

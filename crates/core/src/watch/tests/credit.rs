@@ -31,7 +31,7 @@ fn a_large_event_comes_in_pieces_although_it_is_compacted_meanwhile() {
     let id = cluster.watch(stream, "a", None);
     cluster.apply(&[put("a", MEGABYTE)]);
     let store = &cluster.learners[0].store;
-    let (revision, entries) = store.history(Revision::new(3)).next().unwrap();
+    let (revision, entries) = store.entries_by_revision(Revision::new(3)).next().unwrap();
     let expected = store.changes(revision, entries).events;
 
     cluster.apply(&[put("b", 1), compact(4)]);

@@ -29,7 +29,8 @@ fn an_event_crosses_the_channel_once_and_shares_its_value_with_the_store() {
 
     let [FromHub::Events { matches, .. }] = &cluster.received[..] else { panic!() };
     assert_eq!(matches.iter().map(|it| &it.watches[..]).collect::<Vec<_>>(), [ids]);
-    let (_, entries) = cluster.learners[0].store.history(Revision::ZERO).next().unwrap();
+    let (_, entries) =
+        cluster.learners[0].store.entries_by_revision(Revision::ZERO).next().unwrap();
     let stored = entries[0].value().as_ptr();
     for stream in streams {
         assert_eq!(events_in(cluster.read(stream))[0].entry.value().as_ptr(), stored);
