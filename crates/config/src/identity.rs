@@ -134,9 +134,9 @@ struct NodeVariables {
 impl NodeVariables {
     fn read(env: &Env, errors: &mut Vec<ConfigError>) -> Self {
         Self {
-            id: read(env, NODE_ID, errors, parse_id),
-            role: read(env, NODE_ROLE, errors, parse_role),
-            port: read(env, PORT, errors, parse_port),
+            id: parse_variable(env, NODE_ID, errors, parse_id),
+            role: parse_variable(env, NODE_ROLE, errors, parse_role),
+            port: parse_variable(env, PORT, errors, parse_port),
         }
     }
 }
@@ -150,7 +150,7 @@ const PORT: &str = "PORT";
 pub(super) const IDENTITY_VARIABLES: [&str; 4] = [PAXOSD_NAME, NODE_ID, NODE_ROLE, PORT];
 
 /// Reads and parses the variable `name`. Adds an error if it is invalid.
-fn read<T>(
+fn parse_variable<T>(
     env: &Env,
     name: &str,
     errors: &mut Vec<ConfigError>,
@@ -253,16 +253,16 @@ impl Config {
         let name = name.map_or_else(|| format!("{role}{id}"), |(_, name)| name.to_owned());
         let host = variable(env, PAXOSD_HOST).unwrap_or(&name).to_owned();
         let mut errors = Vec::new();
-        let monitor_port =
-            read(env, PAXOSD_MONITOR_PORT, &mut errors, parse_port).unwrap_or(DEFAULT_MONITOR_PORT);
+        let monitor_port = parse_variable(env, PAXOSD_MONITOR_PORT, &mut errors, parse_port)
+            .unwrap_or(DEFAULT_MONITOR_PORT);
         let node = NodeConfig { name, id, role, host, api_port, monitor_port };
-        errors.extend(self.join_errors(&node));
+        errors.extend(self.reasons_node_cannot_join(&node));
         ConfigErrors::ok_if_empty(errors)?;
         Ok(node)
     }
 
     /// Returns an error for each reason why `node`, which is not in the file, cannot join.
-    fn join_errors(&self, node: &NodeConfig) -> Vec<ConfigError> {
+    fn reasons_node_cannot_join(&self, node: &NodeConfig) -> Vec<ConfigError> {
         let refuse =
             |variable: &str, message| error_at(Location::Variable(variable.to_owned()), message);
         let mut errors = Vec::new();

@@ -17,7 +17,7 @@ use super::url::Url;
 /// The roles of a machine's nodes, in the order used by `ids`, `api_ports` and `monitor_ports`.
 pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
-const PORT: ValueKind = ValueKind::Number { min: 1, max: 65_535 };
+const PORT_VALUE_KIND: ValueKind = ValueKind::Number { min: 1, max: 65_535 };
 
 /// A machine that runs a proposer, an acceptor, a learner and a client. Each four-item array has
 /// one item for each of these nodes, in that order.
@@ -84,9 +84,9 @@ impl MachineConfig {
 
     /// The optional fields of a machine, apart from those in `PER_ROLE_SETTINGS`.
     pub(super) const OPTIONAL_SETTINGS: SettingKinds = &[
-        ("port", PORT),
-        ("peer_port", PORT),
-        ("monitor_port", PORT),
+        ("port", PORT_VALUE_KIND),
+        ("peer_port", PORT_VALUE_KIND),
+        ("monitor_port", PORT_VALUE_KIND),
         ("member_name", ValueKind::Text),
         ("client_urls", ValueKind::Texts),
         ("listen_urls", ValueKind::Texts),
@@ -97,8 +97,8 @@ impl MachineConfig {
     /// The optional fields that are lists with one value for each role.
     pub(super) const PER_ROLE_SETTINGS: SettingKinds = &[
         ("ids", ValueKind::Number { min: 1, max: 99 }),
-        ("api_ports", PORT),
-        ("monitor_ports", PORT),
+        ("api_ports", PORT_VALUE_KIND),
+        ("monitor_ports", PORT_VALUE_KIND),
     ];
 
     /// Returns the machine's number, such as 2 for the nodes `acceptor2` and `learner2`.
@@ -184,8 +184,8 @@ impl Config {
         let mut checker = MachineChecker::of(&self.source);
         for (position, machine) in self.machines.iter().enumerate() {
             let path = KeyPath::top("machines").item(position);
-            checker.check_name(&path, machine, self.named(&machine.name).is_some());
-            checker.check_nodes(&path, machine);
+            checker.check_name_and_host(&path, machine, self.named(&machine.name).is_some());
+            checker.check_number_and_node_ids(&path, machine);
             checker.check_ports(&path, machine, self);
             checker.check_urls(&path, machine);
         }
@@ -202,7 +202,7 @@ struct MachineChecker<'a> {
     /// The machine numbers in use, each with the name of its machine.
     used_numbers: BTreeMap<u64, &'a str>,
     /// The node ids in use, each with the name of its machine.
-    ids: BTreeMap<u64, &'a str>,
+    used_ids: BTreeMap<u64, &'a str>,
     /// The pairs of lowercase host and port in use, each with its machine.
     used_ports: BTreeMap<(String, u16), &'a MachineConfig>,
     errors: Vec<ConfigError>,
@@ -214,7 +214,7 @@ impl<'a> MachineChecker<'a> {
             source,
             used_names: BTreeSet::new(),
             used_numbers: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            used_ids: BTreeMap::new(),
             used_ports: BTreeMap::new(),
             errors: Vec::new(),
         }
@@ -227,7 +227,7 @@ impl<'a> MachineChecker<'a> {
 
     /// Checks the machine's name and host. `is_a_node` is true if a node already has the machine's
     /// name, which is an error.
-    fn check_name(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
+    fn check_name_and_host(&mut self, path: &KeyPath, machine: &'a MachineConfig, is_a_node: bool) {
         let name = &machine.name;
         let is_taken = !self.used_names.insert(name) || is_a_node;
         let taken = is_taken
@@ -237,7 +237,7 @@ impl<'a> MachineChecker<'a> {
     }
 
     /// Checks that no earlier machine has the same number, or one of the same node ids.
-    fn check_nodes(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
+    fn check_number_and_node_ids(&mut self, path: &KeyPath, machine: &'a MachineConfig) {
         let number = machine.number();
         if let Some(first) = self.used_numbers.insert(number, &machine.name) {
             let message = format!("{first} already has the number {number}; write another number");
@@ -245,7 +245,7 @@ impl<'a> MachineChecker<'a> {
         }
         let key = if machine.ids.is_some() { "ids" } else { "number" };
         let taken = machine.node_ids().into_iter().find_map(|id| {
-            let first = self.ids.insert(id, &machine.name)?;
+            let first = self.used_ids.insert(id, &machine.name)?;
             Some(format!("a node of {first} already has the id {id}; change `{key}`"))
         });
         self.record_error(&path.key(key), taken);

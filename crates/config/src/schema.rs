@@ -146,7 +146,7 @@ macro_rules! section {
 
             /// Returns the values that a running node uses after this section has changed from
             /// `self` to `new` in the file. Records each change in `changes`.
-            pub(super) fn follow(
+            pub(super) fn merge_section(
                 &self,
                 new: &Self,
                 path: &KeyPath,
@@ -299,16 +299,16 @@ section! {
         /// The version that etcd's API reports, for clients that refuse unknown versions. The
         /// setting has no other effect.
         #[serde(skip_serializing_if = "is_default_etcd_version")]
-        etcd_version: String = ETCD_VERSION.to_owned(), [text], now;
+        etcd_version: String = DEFAULT_ETCD_VERSION.to_owned(), [text], now;
     }
 }
 
 /// The version of etcd whose API paxosd implements.
-const ETCD_VERSION: &str = "3.6.4";
+const DEFAULT_ETCD_VERSION: &str = "3.6.4";
 
 /// Keeps the default version out of a serialized file, because older binaries reject the setting.
 fn is_default_etcd_version(version: &str) -> bool {
-    version == ETCD_VERSION
+    version == DEFAULT_ETCD_VERSION
 }
 
 section! {

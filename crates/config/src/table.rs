@@ -59,7 +59,7 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
-        self.replace_machines(lines).0
+        self.with_machines_replaced(lines).0
     }
 
     /// Returns the first error message that this configuration would have with the machines
@@ -67,7 +67,7 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn error_with_machines(&self, lines: &[Machine]) -> Option<String> {
-        let (config, errors) = self.replace_machines(lines);
+        let (config, errors) = self.with_machines_replaced(lines);
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
@@ -93,7 +93,7 @@ impl Config {
     }
 
     /// Returns this configuration with the machines `lines`, and the mistakes in those machines.
-    fn replace_machines(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
+    fn with_machines_replaced(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
         let machine = |line: &Machine| {
             MachineConfig::from_table_entry(
                 line,

@@ -17,10 +17,10 @@ use super::measured::Measured;
 use super::{Brief, NODE_RESPONSE_TIMEOUT, SLOW_NETWORK_TIMEOUT, Target};
 
 /// The name of the health check that fails until a node knows the cluster's epoch.
-pub(super) const EPOCH_CHECK: &str = "epoch";
+pub(super) const EPOCH_CHECK_NAME: &str = "epoch";
 
 /// The health check that fails while a learner is far behind, or has never caught up.
-pub(super) const CAUGHT_UP_CHECK: &str = "caught-up";
+pub(super) const CAUGHT_UP_CHECK_NAME: &str = "caught-up";
 
 /// The name of the health check that fails on a machine that has formed a second cluster by
 /// mistake.
@@ -28,11 +28,11 @@ pub const ONLY_CLUSTER: &str = "only-cluster";
 
 /// The name of a health check that nodes do not report themselves. The querying side records it as
 /// failed if the node rejects its credentials, or if TLS fails on a certificate.
-pub(super) const ACCESS_CHECK: &str = "access";
+pub(super) const ACCESS_CHECK_NAME: &str = "access";
 
 /// The name of a health check that nodes do not report themselves. The querying side records it as
 /// failed if a different node of the cluster responds at the address.
-pub(super) const ADDRESS_CHECK: &str = "address";
+pub(super) const ADDRESS_CHECK_NAME: &str = "address";
 
 /// A node and the result of querying it.
 #[derive(Debug, Clone)]
@@ -203,7 +203,7 @@ pub(super) async fn query_node(
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(NodeReport::new(
-                vec![HealthCheck::failed(ACCESS_CHECK, detail)],
+                vec![HealthCheck::failed(ACCESS_CHECK_NAME, detail)],
                 None,
                 NodeState::default(),
                 Measured::default(),
@@ -216,8 +216,10 @@ pub(super) async fn query_node(
             // A removed machine may still be running at the address of the machine that replaced
             // it.
             if state.node_id.is_some_and(|id| id != target.id.get()) {
-                let failed =
-                    HealthCheck::failed(ADDRESS_CHECK, &format!("{} answers there", state.name));
+                let failed = HealthCheck::failed(
+                    ADDRESS_CHECK_NAME,
+                    &format!("{} answers there", state.name),
+                );
                 let result = Ok(NodeReport::new(
                     vec![failed],
                     None,
@@ -227,7 +229,7 @@ pub(super) async fn query_node(
                 return QueriedNode { target, result };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
-                state.learner_names = ask_learner_names(client, &target.api).await;
+                state.learner_names = request_learner_names(client, &target.api).await;
             }
             let of_text = state.metrics.take().as_deref().map(Measured::read);
             match (state.checks.take(), state.measured.take().or(of_text)) {
@@ -235,7 +237,7 @@ pub(super) async fn query_node(
                     checks.retain(|check| !check.ok);
                     Ok(NodeReport::new(checks, epoch_of(&reply.headers), state, measured))
                 }
-                (_, _) => ask_health_and_metrics(client, &target, state).await,
+                (_, _) => request_health_and_metrics(client, &target, state).await,
             }
         }
         // A certificate was rejected. The node is running, so do not report it as down: the advice
@@ -244,7 +246,7 @@ pub(super) async fn query_node(
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
         }) => Ok(NodeReport::new(
-            vec![HealthCheck::failed(ACCESS_CHECK, &cause)],
+            vec![HealthCheck::failed(ACCESS_CHECK_NAME, &cause)],
             None,
             NodeState::default(),
             Measured::default(),
@@ -284,7 +286,7 @@ fn is_unavailable_because(reply: &Reply, why: &str) -> bool {
 }
 
 /// Asks a proposer of an older version for the names of the learners that are members of the epoch.
-async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
+async fn request_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Members {
         learners: Vec<String>,
@@ -296,7 +298,7 @@ async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<Str
 
 /// Requests health and metrics separately. This is needed for nodes of older versions, and for
 /// nodes whose role task does not respond.
-async fn ask_health_and_metrics(
+async fn request_health_and_metrics(
     client: &HttpClient,
     node: &Target,
     mut state: NodeState,
@@ -333,7 +335,7 @@ impl NodeReport {
         // Add the failed check for it.
         if failed.is_empty() && state.voting == Some(false) {
             failed.push(HealthCheck::failed(
-                EPOCH_CHECK,
+                EPOCH_CHECK_NAME,
                 "its directory is empty, and it knows no epoch",
             ));
         }

@@ -80,7 +80,7 @@ pub struct Live<S> {
     client: HttpClient,
     /// Queries the nodes, and caches the last report. The lock allows only one round of queries at
     /// a time.
-    surveys: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
+    surveyor_and_last_survey: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
     /// The event stream that all readers share, if it is running.
     stream: Mutex<Weak<SharedEventStream>>,
     /// Cancelled when the node stops accepting requests.
@@ -95,7 +95,7 @@ struct SharedEventStream {
     /// The newest protocol events, already formatted for the readers.
     feed: EventFeed,
     /// The newest report on the cluster's status, for the readers of the stream.
-    surveys: watch::Sender<Option<Arc<SurveySnapshot>>>,
+    newest_survey: watch::Sender<Option<Arc<SurveySnapshot>>>,
 }
 
 impl<S: Source> Live<S> {
@@ -107,8 +107,16 @@ impl<S: Source> Live<S> {
         closing: CancellationToken,
         tracker: TaskTracker,
     ) -> Arc<Self> {
-        let surveys = Arc::new(tokio::sync::Mutex::new((Surveyor::new(client.clone()), None)));
-        Arc::new(Self { source, client, surveys, stream: Mutex::default(), closing, tracker })
+        let surveyor_and_last_survey =
+            Arc::new(tokio::sync::Mutex::new((Surveyor::new(client.clone()), None)));
+        Arc::new(Self {
+            source,
+            client,
+            surveyor_and_last_survey,
+            stream: Mutex::default(),
+            closing,
+            tracker,
+        })
     }
 
     /// Returns the response to `GET /cluster`. With `fresh`, the nodes are queried after this call
@@ -146,7 +154,7 @@ impl<S: Source> Live<S> {
         since: Option<Instant>,
     ) -> Option<Arc<SurveySnapshot>> {
         let mut surveys = loop {
-            let surveys = Arc::clone(&self.surveys).lock_owned().await;
+            let surveys = Arc::clone(&self.surveyor_and_last_survey).lock_owned().await;
             let Some((begun, survey)) = &surveys.1 else { break surveys };
             let next = *begun + SURVEY_INTERVAL;
             if next <= Instant::now() {
@@ -181,7 +189,7 @@ impl<S: Source> Live<S> {
         }
         let stream = Arc::new(SharedEventStream {
             feed: EventFeed::new(),
-            surveys: watch::Sender::new(None),
+            newest_survey: watch::Sender::new(None),
         });
         *running = Arc::downgrade(&stream);
         let live = Arc::clone(self);
@@ -191,7 +199,7 @@ impl<S: Source> Live<S> {
             tokio::select! {
                 () = live.closing.cancelled() => {}
                 () = live.publish_surveys_while_read(&task_stream) => {}
-                () = collector.run(&task_stream.feed, task_stream.surveys.subscribe()) => {}
+                () = collector.run(&task_stream.feed, task_stream.newest_survey.subscribe()) => {}
             }
         });
         stream
@@ -217,7 +225,7 @@ impl<S: Source> Live<S> {
             }
             if last_read == begun {
                 let Some(survey) = self.cached_or_new_survey(None).await else { return };
-                stream.surveys.send_replace(Some(survey));
+                stream.newest_survey.send_replace(Some(survey));
             }
             sleep_until(begun + SURVEY_INTERVAL).await;
         }
@@ -229,7 +237,7 @@ impl SharedEventStream {
     /// is the id of the last event that the reader has. A slow reader misses events and reports.
     async fn serve(&self, mut to: BodySender, mut seen: u64, send: Option<&'static str>) {
         let mut events = self.feed.subscribe();
-        let mut surveys = self.surveys.subscribe();
+        let mut surveys = self.newest_survey.subscribe();
         // Start by sending the status report and the events that already exist.
         events.mark_changed();
         surveys.mark_changed();

@@ -53,22 +53,22 @@ impl NodeActivity {
 }
 
 /// Computes the throughput and the latency of the whole cluster.
-pub(super) fn rates(nodes: &[QueriedNode], progress: &BTreeMap<NodeId, NodeActivity>) -> Rates {
+pub(super) fn rates(nodes: &[QueriedNode], activity: &BTreeMap<NodeId, NodeActivity>) -> Rates {
     let aggregate = |includes_role: fn(Role) -> bool,
                      histogram_of: fn(&NodeActivity) -> &Histogram| {
         let mut all = Histogram::default();
         let mut per_s = None;
         for node in nodes.iter().filter(|node| includes_role(node.target.role)) {
-            let Some(progress) = progress.get(&node.target.id) else { continue };
-            let histogram = histogram_of(progress);
+            let Some(activity) = activity.get(&node.target.id) else { continue };
+            let histogram = histogram_of(activity);
             all.add(histogram);
-            *per_s.get_or_insert(0.0) += count_as_f64(histogram.count()) / progress.elapsed_seconds;
+            *per_s.get_or_insert(0.0) += count_as_f64(histogram.count()) / activity.elapsed_seconds;
         }
         (per_s.map(|rate: f64| (rate * 10.0).round() / 10.0), all.latency())
     };
     let is_gateway = |role| matches!(role, Role::Client | Role::Proposer);
-    let (writes_per_s, write_ms) = aggregate(is_gateway, |progress| &progress.writes);
+    let (writes_per_s, write_ms) = aggregate(is_gateway, |activity| &activity.writes);
     let (reads_per_s, read_ms) =
-        aggregate(|role| role == Role::Learner, |progress| &progress.reads);
+        aggregate(|role| role == Role::Learner, |activity| &activity.reads);
     Rates { writes_per_s, reads_per_s, write_ms, read_ms }
 }

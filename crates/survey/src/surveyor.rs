@@ -110,16 +110,16 @@ impl Surveyor {
     /// problems that may be transient.
     fn build_report(&mut self, plan: &Plan, mut nodes: Vec<QueriedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
-        let mut progress = BTreeMap::new();
+        let mut activity = BTreeMap::new();
         for node in &nodes {
             let reports = self.previous_reports.get(&node.target.id).zip(node.report());
             let between = reports.and_then(|(before, now)| NodeActivity::between(before, now));
-            progress.extend(between.map(|between| (node.target.id, between)));
+            activity.extend(between.map(|between| (node.target.id, between)));
         }
         let leader = find_leader(&nodes);
         let quorum = count_acceptor_votes(&nodes);
         let view =
-            ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
+            ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, activity: &activity };
         let Findings { mut confirmed, tentative } = view.findings();
         // The nodes respond at different moments, so a cluster that is just forming can look as if
         // it had lost data directories. The advice for that is drastic, so confirm it with a second
@@ -131,8 +131,8 @@ impl Surveyor {
             !std::mem::replace(&mut self.had_directory_finding, has_directory_finding)
                 && has_directory_finding;
         let needs_confirmation =
-            progress.is_empty() && !tentative.is_empty() || is_new_directory_finding;
-        if !progress.is_empty() {
+            activity.is_empty() && !tentative.is_empty() || is_new_directory_finding;
+        if !activity.is_empty() {
             let is_known = |finding: &&Finding| {
                 self.previous_tentative_findings.iter().any(|known| is_same_problem(known, finding))
             };
@@ -146,13 +146,13 @@ impl Surveyor {
             epoch: nodes.iter().find_map(|node| node.report()?.epoch.clone()),
             at: plan.at.clone(),
             asked: plan.asked.clone(),
-            rates: rates(&nodes, &progress),
+            rates: rates(&nodes, &activity),
             values: newest_values(&nodes),
-            nodes: nodes.iter().map(|node| node_entry(node, &progress)).collect(),
+            nodes: nodes.iter().map(|node| node_entry(node, &activity)).collect(),
             machines: plan.machines.clone(),
             machines_in_log: view.newest_machine_table().is_some(),
             learners: Some(count_members(&nodes, Role::Learner)),
-            keys: view.newest_key_store_size(),
+            keys: view.newest_key_store_usage(),
             archive: view.newest_archive_report(),
             archives: view.newest_report_per_archive(),
             findings: confirmed,
@@ -248,9 +248,9 @@ fn newest_values(nodes: &[QueriedNode]) -> Vec<Value> {
     ahead.map(NodeState::recent_values).unwrap_or_default()
 }
 
-fn node_entry(node: &QueriedNode, progress: &BTreeMap<NodeId, NodeActivity>) -> Node {
-    let progress = progress.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
-    let sync_ms = progress.and_then(|progress| progress.syncs.quantile_ms(0.5));
+fn node_entry(node: &QueriedNode, activity: &BTreeMap<NodeId, NodeActivity>) -> Node {
+    let activity = activity.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
+    let sync_ms = activity.and_then(|activity| activity.syncs.quantile_ms(0.5));
     Node { sync_ms, ..node.to_report_entry() }
 }
 

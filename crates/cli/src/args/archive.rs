@@ -14,11 +14,11 @@ use crate::output::moment;
 #[derive(Debug, Args)]
 pub struct ArchiveArgs {
     #[command(subcommand)]
-    pub(crate) order: Order,
+    pub(crate) order: ArchiveCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Order {
+pub(crate) enum ArchiveCommand {
     /// Copy the cluster to the archive, then upload its changes until SIGTERM or SIGINT.
     #[command(after_help = "Example:\n  \
         paxosd archive run s3://backups/paxos --key-file archive.key")]

@@ -29,7 +29,7 @@ Exit codes:
   5  unknown: a change may have been made (504, or the connection broke).";
 
 /// The text of `--version`. Any build other than the plain release is labelled.
-const VERSION: &str = if cfg!(profiled) {
+const VERSION_TEXT: &str = if cfg!(profiled) {
     concat!(env!("CARGO_PKG_VERSION"), " (optimised by a profile)")
 } else if IS_QUICK_BUILD {
     concat!(env!("CARGO_PKG_VERSION"), " (quick build, slower than a release)")
@@ -44,7 +44,7 @@ const HELP_COLUMNS_MAX: usize = 100;
 #[derive(Debug, Parser)]
 #[command(
     name = "paxosd",
-    version = VERSION,
+    version = VERSION_TEXT,
     arg_required_else_help = true,
     disable_help_subcommand = true,
     max_term_width = HELP_COLUMNS_MAX,

@@ -6,7 +6,7 @@ use super::exit::{Exit, Failure};
 
 /// Returns a function that converts the error of a write into a failure. If the outcome is unknown,
 /// the failure begins with "it is not known whether" and `what`, and has `hint` as its first hint.
-pub(crate) fn write_failure(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
+pub(crate) fn write_error_mapper(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
     move |error| {
         let failure = Failure::from(error);
         if failure.exit == Exit::Unknown {
@@ -21,6 +21,6 @@ pub(crate) fn write_failure(what: &str, hint: &str) -> impl FnOnce(Error) -> Fai
     }
 }
 
-pub(crate) fn write_success_message(written: Written) -> String {
+pub(crate) fn format_written_revision(written: Written) -> String {
     format!("ok: revision {}", written.revision)
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, QueriedNode};
+use crate::ask::{ACCESS_CHECK_NAME, QueriedNode};
 use crate::cluster::Finding;
 use crate::{FailingLogins, Opening};
 
@@ -95,7 +95,8 @@ impl ClusterView<'_> {
 
     /// Reports nodes that run without the setting `api.users`, although the cluster has users.
     fn users_ignored_finding(&self) -> Option<Finding> {
-        let answering = self.nodes.iter().filter(|node| !node.fails_health_check(ACCESS_CHECK));
+        let answering =
+            self.nodes.iter().filter(|node| !node.fails_health_check(ACCESS_CHECK_NAME));
         let reports = answering.filter_map(|node| Some((node, &node.state()?.credentials)));
         let has_users = reports
             .clone()

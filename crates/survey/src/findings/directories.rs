@@ -6,7 +6,7 @@ use paxosd_http::OtherCluster;
 
 use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
-use crate::ask::{EPOCH_CHECK, QueriedNode, QueryFailure};
+use crate::ask::{EPOCH_CHECK_NAME, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
@@ -163,7 +163,7 @@ fn was_in_working_cluster(node: &QueriedNode) -> bool {
                 && state.highest_promised_number.is_some_and(|ballot| ballot > 0)
         }
         Role::Proposer | Role::Learner => {
-            !node.fails_health_check(EPOCH_CHECK)
+            !node.fails_health_check(EPOCH_CHECK_NAME)
                 && (state.epoch_number > 0 || report.epoch.is_some())
         }
         Role::Client => false,
@@ -176,5 +176,5 @@ fn is_restored_learner(node: &QueriedNode) -> bool {
     let has_data = node.state().is_some_and(|state| {
         state.delivered_slot.or(state.delivered_index).is_some_and(|position| position > 0)
     });
-    node.target.role == Role::Learner && has_data && node.fails_health_check(EPOCH_CHECK)
+    node.target.role == Role::Learner && has_data && node.fails_health_check(EPOCH_CHECK_NAME)
 }

@@ -6,7 +6,7 @@ use paxosd_core::types::Role;
 use super::words::{join_names, join_with_conjunction};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::PendingEdit;
-use crate::ask::{ADDRESS_CHECK, QueriedNode};
+use crate::ask::{ADDRESS_CHECK_NAME, QueriedNode};
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
@@ -46,7 +46,7 @@ impl ClusterView<'_> {
             let is_excluded = nodes.iter().all(|node| {
                 self.is_unlisted_by_leader(node)
                     && !node.is_unreachable()
-                    && !node.fails_health_check(ADDRESS_CHECK)
+                    && !node.fails_health_check(ADDRESS_CHECK_NAME)
             }) && nodes.iter().filter(stores_data).all(|node| !node.target.votes);
             if !is_excluded || nodes.is_empty() {
                 continue;

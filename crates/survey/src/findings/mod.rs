@@ -234,7 +234,7 @@ pub(super) struct ClusterView<'s> {
     /// How many acceptors are healthy, and how many a quorum needs.
     pub(super) quorum: &'s Votes,
     /// The activity of each node since the previous time that the nodes were queried.
-    pub(super) progress: &'s BTreeMap<NodeId, NodeActivity>,
+    pub(super) activity: &'s BTreeMap<NodeId, NodeActivity>,
 }
 
 impl ClusterView<'_> {

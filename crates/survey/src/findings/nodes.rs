@@ -8,8 +8,8 @@ use super::directories::is_in_same_named_cluster;
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{
-    ACCESS_CHECK, ADDRESS_CHECK, CAUGHT_UP_CHECK, EPOCH_CHECK, ONLY_CLUSTER, QueriedNode,
-    QueryFailure,
+    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, CAUGHT_UP_CHECK_NAME, EPOCH_CHECK_NAME, ONLY_CLUSTER,
+    QueriedNode, QueryFailure,
 };
 use crate::cluster::Finding;
 use crate::measured::count_as_f64;
@@ -34,7 +34,8 @@ impl ClusterView<'_> {
     pub(super) fn is_waiting_for_cluster(&self, node: &QueriedNode) -> bool {
         let failed = node.report().map(|report| &report.failed_checks[..]).unwrap_or_default();
         let is_new = node.state().is_some_and(|state| state.delivered_slot == Some(0));
-        let needs_others = |name: &str| name == EPOCH_CHECK || is_new && name == CAUGHT_UP_CHECK;
+        let needs_others =
+            |name: &str| name == EPOCH_CHECK_NAME || is_new && name == CAUGHT_UP_CHECK_NAME;
         let waits = !failed.is_empty() && failed.iter().all(|check| needs_others(&check.name));
         waits && (!self.has_quorum() || self.leader.is_none())
     }
@@ -82,7 +83,7 @@ impl ClusterView<'_> {
                           move the directory of the wrong one away, and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[node], text, advice));
         }
-        if node.fails_health_check(ADDRESS_CHECK) {
+        if node.fails_health_check(ADDRESS_CHECK_NAME) {
             let who = reason?.replacen("address: ", "", 1);
             let text = format!("{name} is not at its address {}: {who}.", node.target.ask_at);
             let advice = format!(
@@ -110,7 +111,7 @@ impl ClusterView<'_> {
             );
             return Some(finding(Kind::OtherCluster, &[node], text, advice));
         }
-        if node.fails_health_check(ACCESS_CHECK) {
+        if node.fails_health_check(ACCESS_CHECK_NAME) {
             let why = reason?.replacen("access: ", "", 1);
             let text = format!("{name} runs, but cannot be asked: {why}.");
             let advice = "All nodes need the same key, tokens and CA, and valid certificates. On \
@@ -148,7 +149,7 @@ impl ClusterView<'_> {
             return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
         }
         let reason = reason?;
-        if node.fails_health_check(CAUGHT_UP_CHECK) {
+        if node.fails_health_check(CAUGHT_UP_CHECK_NAME) {
             return Some(self.learner_behind_finding(node));
         }
         let text = format!("{name} is unhealthy: {reason}.");
@@ -256,7 +257,7 @@ impl ClusterView<'_> {
     /// off from the leader, and nodes that are reached only through a relay.
     pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
         for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
-            let rate = self.progress.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);
+            let rate = self.activity.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);
             let behind = self.values_behind(node);
             let seconds = count_as_f64(behind) / rate.max(1.0);
             if behind >= VALUES_BEHIND_FOR_WARNING_MIN
@@ -266,7 +267,7 @@ impl ClusterView<'_> {
             }
         }
         for node in self.voting_acceptors().filter(|_| self.hanging_disks_finding().is_none()) {
-            let syncs = self.progress.get(&node.target.id).map(|it| &it.syncs);
+            let syncs = self.activity.get(&node.target.id).map(|it| &it.syncs);
             let median = syncs
                 .filter(|it| it.count() >= SYNCS_FOR_MEDIAN_MIN)
                 .and_then(|it| it.quantile_ms(0.5));

@@ -15,7 +15,7 @@ impl ClusterView<'_> {
         let mut add = |nodes: &[&QueriedNode], Shortage { kind, text, advice, value }| {
             found.confirmed.push(finding(kind, nodes, text, advice).with_value(value));
         };
-        if let Some(shortage) = self.newest_key_store_size().and_then(|keys| keys.shortage()) {
+        if let Some(shortage) = self.newest_key_store_usage().and_then(|keys| keys.shortage()) {
             add(&[], shortage);
         }
         for node in self.nodes {
@@ -60,7 +60,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns the store's size, as reported by the learner that is furthest ahead.
-    pub(crate) fn newest_key_store_size(&self) -> Option<KeyStore> {
+    pub(crate) fn newest_key_store_usage(&self) -> Option<KeyStore> {
         let states = self.nodes.iter().filter_map(QueriedNode::state);
         let stores = states.filter_map(|state| Some((state.delivered_slot, state.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)

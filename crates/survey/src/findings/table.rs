@@ -4,7 +4,7 @@
 use paxosd_core::types::Role;
 
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, QueriedNode};
+use crate::ask::{ACCESS_CHECK_NAME, QueriedNode};
 use crate::cluster::Finding;
 use crate::{MachineStage, TableMachine, TableReport};
 
@@ -108,7 +108,7 @@ impl ClusterView<'_> {
     /// handshake, because a machine refuses the certificates of members that it does not know.
     fn outdated_machines_finding(&self, epoch: u64) -> Option<Finding> {
         let is_behind = |node: &&QueriedNode| {
-            node.fails_health_check(ACCESS_CHECK)
+            node.fails_health_check(ACCESS_CHECK_NAME)
                 || node.state().is_some_and(|state| {
                     state.is_cut_off && state.table.as_ref().is_none_or(|table| table.epoch < epoch)
                 })

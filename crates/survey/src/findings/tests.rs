@@ -17,10 +17,10 @@ use crate::surveyor::{count_acceptor_votes, find_leader};
 fn found_with(
     plan: &Plan,
     nodes: &[QueriedNode],
-    progress: &BTreeMap<NodeId, NodeActivity>,
+    activity: &BTreeMap<NodeId, NodeActivity>,
 ) -> Vec<Finding> {
     let (leader, quorum) = (find_leader(nodes), count_acceptor_votes(nodes));
-    let view = ClusterView { plan, nodes, leader, quorum: &quorum, progress };
+    let view = ClusterView { plan, nodes, leader, quorum: &quorum, activity };
     let Findings { confirmed, tentative } = view.findings();
     confirmed.into_iter().chain(tentative).collect()
 }
@@ -30,9 +30,9 @@ fn found(nodes: &[QueriedNode]) -> Vec<Finding> {
 }
 
 fn can_write(nodes: &[QueriedNode]) -> bool {
-    let (leader, quorum, progress) =
+    let (leader, quorum, activity) =
         (find_leader(nodes), count_acceptor_votes(nodes), BTreeMap::new());
-    ClusterView { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
+    ClusterView { plan: &plan(), nodes, leader, quorum: &quorum, activity: &activity }.can_write()
 }
 
 /// Asserts that `nodes` have exactly one finding, and returns it.
@@ -346,8 +346,8 @@ fn a_disk_is_slow_when_most_of_its_syncs_are() {
         before.measured = syncs(0, 0);
         now.measured = syncs(fast, slow);
         now.received_at = before.received_at + Duration::from_secs(1);
-        let progress = NodeActivity::between(&before, &now).unwrap();
-        found_with(&plan(), &nodes, &BTreeMap::from([(acceptor.target.id, progress)]))
+        let activity = NodeActivity::between(&before, &now).unwrap();
+        found_with(&plan(), &nodes, &BTreeMap::from([(acceptor.target.id, activity)]))
     };
     let text = "The disk of acceptor1 needs 300 ms for a sync.";
     assert_says(&found(0, 10)[0], Kind::SlowDisk, text, "Every write waits");

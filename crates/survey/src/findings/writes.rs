@@ -6,7 +6,7 @@ use paxosd_core::types::Role;
 
 use super::words::{describe_problems, join_names, node_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS_CHECK, QueriedNode, QueryFailure};
+use crate::ask::{ACCESS_CHECK_NAME, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
 /// The words that describe unhealthy acceptors in a message, in singular and plural.
@@ -180,8 +180,11 @@ impl ClusterView<'_> {
         };
         let answering: Vec<&QueriedNode> =
             proposers.iter().copied().filter(|node| node.report().is_some()).collect();
-        let refusing: Vec<&QueriedNode> =
-            proposers.iter().copied().filter(|it| it.fails_health_check(ACCESS_CHECK)).collect();
+        let refusing: Vec<&QueriedNode> = proposers
+            .iter()
+            .copied()
+            .filter(|it| it.fails_health_check(ACCESS_CHECK_NAME))
+            .collect();
         if !refusing.is_empty() {
             let text =
                 format!("No leader is known, because {} cannot be asked.", join_names(&refusing));

@@ -11,7 +11,7 @@ use serde_json::{Map, json};
 
 use crate::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
 use crate::connect::connect;
-use crate::output::changes::write_failure;
+use crate::output::changes::write_error_mapper;
 use crate::output::exit::Failure;
 use crate::output::{self, EMPTY_CELL, Table, escape_for_display};
 use crate::services::token::generate_secret;
@@ -55,7 +55,7 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         }
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-            let doubt = write_failure("the user is revoked", "it is safe to try again");
+            let doubt = write_error_mapper("the user is revoked", "it is safe to try again");
             let text = |response: UsersResponse| {
                 response.warn_if_auth_disabled();
                 if response.in_file.contains(&name) {
@@ -88,7 +88,7 @@ async fn add_user(user: &NewUser, env: &Env) -> Result<(), Failure> {
     let call = Call::post(Effect::Write, "/users", &entry)?;
     let added = connect(&user.gateways, env).await?.call::<UsersResponse>(call).await;
     let hint = "revoke the user if `paxosd users list` shows it, and add it again";
-    let response = match added.map_err(write_failure("the user was added", hint)) {
+    let response = match added.map_err(write_error_mapper("the user was added", hint)) {
         Err(failure) if user.gateways.output == Format::Json => {
             return output::print_response_body(Err(failure));
         }
@@ -119,7 +119,7 @@ async fn rotate_token(
         .await?
         .call::<UsersResponse>(Call::post(Effect::Write, &path, &body)?)
         .await;
-    match done.map_err(write_failure("the token has changed", "run the same command again")) {
+    match done.map_err(write_error_mapper("the token has changed", "run the same command again")) {
         Err(failure) if gateways.output == Format::Json => {
             return output::print_response_body(Err(failure));
         }

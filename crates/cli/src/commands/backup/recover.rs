@@ -35,7 +35,8 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     // of `founder`, which would otherwise insert the gap again.
     let skip_to = founder.continuation.skip_to.take();
     let (_, now_ms) = founder.segment_bytes_and_now_ms;
-    let found = Survivors::find(&args.places, skip_to, now_ms).map_err(to_failure)?;
+    let found =
+        Survivors::find(&args.places, skip_to, now_ms).map_err(survivors_error_to_failure)?;
     let Contents { epoch, index, .. } = found.contents();
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
@@ -158,7 +159,7 @@ fn ask_for_confirmation() -> Result<bool, Failure> {
 }
 
 /// Converts `error` into a failure with the matching exit code and hint.
-fn to_failure(error: SurvivorsError) -> Failure {
+fn survivors_error_to_failure(error: SurvivorsError) -> Failure {
     let hint = match &error {
         SurvivorsError::Majority { .. } => {
             "put the directories back, and start the old nodes; then ask `paxosd why`"
@@ -235,7 +236,7 @@ mod tests {
             (journal(Errno::IO), true),
             (SurvivorsError::Disk(damaged), true),
         ] {
-            let failure = to_failure(error);
+            let failure = survivors_error_to_failure(error);
             let hint = failure.hint.clone().unwrap();
             assert_eq!(hint.contains("leave this directory out"), is_damage, "{failure}");
             assert_eq!(hint.contains("run its node once"), is_damage, "{failure}");

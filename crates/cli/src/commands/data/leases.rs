@@ -11,7 +11,7 @@ use crate::args::{
 };
 use crate::connect::client::hints::{TIMEOUT_OPTION, read_failure};
 use crate::connect::{connect, connect_for_overview};
-use crate::output::changes::{write_failure, write_success_message};
+use crate::output::changes::{format_written_revision, write_error_mapper};
 use crate::output::exit::Failure;
 use crate::output::{self, Cell, EMPTY_CELL, Table, escape_for_display};
 
@@ -21,7 +21,7 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
     match command {
         LeasesCommand::Grant { ttl, gateways } => {
             let granted = connect(&gateways, env).await?.grant(Duration::from_secs(ttl)).await;
-            let doubt = write_failure(
+            let doubt = write_error_mapper(
                 "a lease was created",
                 "try again; an unused lease expires by itself",
             );
@@ -31,11 +31,11 @@ pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Fail
         }
         LeasesCommand::Revoke(args) => {
             let revoked = connect(&args.gateways, env).await?.revoke(args.id).await;
-            let doubt = write_failure("the lease has ended", "it is safe to try again");
+            let doubt = write_error_mapper("the lease has ended", "it is safe to try again");
             output::print_response(
                 args.gateways.output,
                 revoked.map_err(doubt),
-                write_success_message,
+                format_written_revision,
             )
         }
         LeasesCommand::Renew { lease, keep } => renew_lease(&lease, keep, env).await,

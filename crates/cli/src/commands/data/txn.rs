@@ -99,15 +99,15 @@ fn format_txn_result(body: &TxnBody, result: &TxnResult) -> String {
 
 /// Returns the output lines for one operation. A put has none.
 fn format_operation_result(action: &Action, result: &OpResult) -> Vec<String> {
-    const OMITTED: &str = "(the history no longer has this result)";
+    const RESULT_OMITTED_TEXT: &str = "(the history no longer has this result)";
     match action {
         Action::Put(_) => Vec::new(),
         Action::Append(_) => {
             Vec::from_iter(result.index.map(|index| format!("append\tindex {index}")))
         }
-        Action::Delete(_) if result.omitted => vec![format!("delete\t{OMITTED}")],
+        Action::Delete(_) if result.omitted => vec![format!("delete\t{RESULT_OMITTED_TEXT}")],
         Action::Delete(_) => vec![format!("delete\t{} deleted", result.deleted)],
-        Action::Get(_) if result.omitted => vec![format!("get\t{OMITTED}")],
+        Action::Get(_) if result.omitted => vec![format!("get\t{RESULT_OMITTED_TEXT}")],
         Action::Get(_) if result.keys.is_empty() => vec!["get\t(no key)".to_owned()],
         Action::Get(_) => {
             let keys = result.keys.iter();

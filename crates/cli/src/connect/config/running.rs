@@ -43,7 +43,7 @@ fn loaded_or_last_good_config(
     env: &Env,
 ) -> Result<Config, ConfigErrors> {
     /// Ensures that the warning about a rejected file is printed only once.
-    static WARNING: Once = Once::new();
+    static REJECTED_FILE_WARNING_ONCE: Once = Once::new();
     // The file may be valid, but no longer list the node that `PAXOSD_NAME` names, for example
     // after a typo. Only that node rejects the file, while the machine's other nodes accept it. So
     // ignore the reports that accept the file.
@@ -59,7 +59,7 @@ fn loaded_or_last_good_config(
         (Ok(_), _) => return loaded,
     };
     let Ok(running) = Config::parse(file.display().to_string(), text, env) else { return loaded };
-    WARNING.call_once(|| {
+    REJECTED_FILE_WARNING_ONCE.call_once(|| {
         output::print_to_stderr(&format!(
             "warning: the nodes here keep their last good configuration. Correct the file before \
              they restart:\n{mistakes}"

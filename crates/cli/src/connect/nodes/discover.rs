@@ -70,7 +70,7 @@ pub(super) async fn nodes_from_report(
     let mut routes = JoinSet::new();
     for (node, id, api) in &listed {
         let same_port = listed.iter().filter(|(.., it)| it.address.port == api.address.port);
-        let route = RouteToNode {
+        let route = ReachabilityFacts {
             listed_endpoint: api.clone(),
             report_url: url.clone(),
             // A client node forwards requests to the other nodes of its machine. So a report from
@@ -100,7 +100,7 @@ pub(super) async fn nodes_from_report(
 }
 
 /// The facts that determine at which endpoint this process can reach a node.
-struct RouteToNode {
+struct ReachabilityFacts {
     /// The node's address as the cluster's report (`GET /cluster`) lists it.
     listed_endpoint: Endpoint,
     /// The URL from which this process fetched that report.
@@ -113,7 +113,7 @@ struct RouteToNode {
     has_own_port: bool,
 }
 
-impl RouteToNode {
+impl ReachabilityFacts {
     /// Returns the endpoint at which this process should reach the node. That is normally
     /// `listed_endpoint`. It is derived from `report_url` instead if the listed address works only
     /// inside the cluster, or if `report_url` is known to reach this node.
@@ -240,7 +240,7 @@ mod tests {
             ("127.0.0.1:6001/learner", "10.0.0.9:80/a", true, true, false, "10.0.0.9:80/a/learner"),
         ] {
             let (listed, url) = (listed.parse().unwrap(), url.parse().unwrap());
-            let route = RouteToNode {
+            let route = ReachabilityFacts {
                 listed_endpoint: listed,
                 report_url: url,
                 sent_the_report: is_reporter,

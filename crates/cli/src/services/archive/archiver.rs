@@ -50,13 +50,13 @@ struct ArchiverDriver<'a> {
     /// The bucket or directory in which the backups are stored.
     archive: Arc<Archive>,
     /// Fetches full backups and increments from the cluster's learners.
-    cluster: LearnersClient<'a>,
+    learners: LearnersClient<'a>,
     /// Supplies the monotonic time and the Unix time.
     clock: Clock,
     /// How long a backup chain is kept after its last upload, in milliseconds.
     retention_ms: u64,
     /// Lets the thread that uploads a full backup report its result to the main loop.
-    events: SyncSender<ArchiverEvent>,
+    event_sender: SyncSender<ArchiverEvent>,
     /// The last warning about increments, kept so that it is not logged repeatedly.
     last_increment_warning: Option<String>,
     /// The last warning about full backups, kept so that it is not logged repeatedly.
@@ -75,18 +75,18 @@ pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     if args.no_encryption {
         warn_if_world_readable(&args.archive);
     }
-    let cluster =
+    let learners =
         LearnersClient::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
-    let (events, inbox) = sync_channel(2);
-    spawn_stop_signal_listener(&archive, events.clone())
+    let (event_sender, inbox) = sync_channel(2);
+    spawn_stop_signal_listener(&archive, event_sender.clone())
         .map_err(|error| Failure::io("wait for signals", &error))?;
     let mut host = ArchiverDriver {
         archiver: Archiver::new(Duration::from_millis(args.interval_ms), OBJECT_BYTES),
         archive,
-        cluster,
+        learners,
         clock: Clock::start(),
         retention_ms: args.keep_days * DAY_MS,
-        events,
+        event_sender,
         last_increment_warning: None,
         last_base_warning: None,
     };
@@ -123,7 +123,7 @@ fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|object| archive.get(&object))
-        && lacks_permission(&error)
+        && is_missing_permission_error(&error)
     {
         return Err(archive.io_failure(&error));
     }
@@ -131,7 +131,7 @@ fn check_archive_is_readable(archive: &Archive) -> Result<(), Failure> {
         Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
             .io_failure(&error)
             .hint("to change the key, write the new one above the old one; or use another folder")),
-        Some(Err(error)) if lacks_permission(&error) => Err(archive.io_failure(&error)),
+        Some(Err(error)) if is_missing_permission_error(&error) => Err(archive.io_failure(&error)),
         Some(_) | None => Ok(()),
     }
 }
@@ -153,7 +153,7 @@ fn check_cluster_is_not_a_copy(archive: &Archive, head: &Head) -> io::Result<()>
 
 /// Whether `error` means that the credentials lack a permission. S3 also responds with 403 for an
 /// object in cold storage. That case is excluded, because the archiver can still write new backups.
-fn lacks_permission(error: &io::Error) -> bool {
+fn is_missing_permission_error(error: &io::Error) -> bool {
     let is_cold = matches!(error.get_ref(), Some(cause) if cause.is::<InColdStorage>());
     error.kind() == ErrorKind::PermissionDenied && !is_cold
 }
@@ -190,7 +190,7 @@ impl ArchiverDriver<'_> {
         }
         let random = paxosd_node::start::rng().next_u64();
         let base = match self
-            .cluster
+            .learners
             .request_base()
             .and_then(|response| self.archiver.begin(now, response, random))
         {
@@ -217,7 +217,7 @@ impl ArchiverDriver<'_> {
         let now_ms = self.clock.unix_ms().min(base.head.at_ms);
         let keep_ms = self.retention_ms;
         let archive = self.archive.clone();
-        let events = self.events.clone();
+        let events = self.event_sender.clone();
         thread::spawn(move || {
             let chain = base.chain.clone();
             // Delete the leftovers of interrupted full backups before the upload. If the archiver
@@ -256,7 +256,7 @@ impl ArchiverDriver<'_> {
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.io_failure(&error)),
             Err(error) => {
-                self.cluster.prefer_next_learner();
+                self.learners.prefer_next_learner();
                 warn_if_changed(
                     &mut self.last_base_warning,
                     format!("a base was not stored: {error}"),
@@ -268,8 +268,8 @@ impl ArchiverDriver<'_> {
 
     /// Runs one round of uploading increments, and returns when the next round is due.
     fn upload_increments(&mut self) -> Instant {
-        self.cluster.record_round_start();
-        let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
+        self.learners.record_round_start();
+        let round = self.archiver.round(self.clock.now(), &mut self.learners, &*self.archive);
         for chain in &round.ended {
             self.last_increment_warning = None;
             let lost = self.archiver.lost_object(chain);
@@ -278,7 +278,7 @@ impl ArchiverDriver<'_> {
             print_to_stderr(&format!("warning: the chain {chain} ends: {why}"));
         }
         if let Some(error) = round.error {
-            self.cluster.prefer_next_learner();
+            self.learners.prefer_next_learner();
             warn_if_changed(
                 &mut self.last_increment_warning,
                 format!("the archive falls behind: {error}"),

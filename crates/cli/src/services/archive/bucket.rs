@@ -189,7 +189,7 @@ impl Bucket for Archive {
             ObjectStorage::S3(s3) => {
                 self.runtime.block_on(s3.list_chain_objects_after(chain, after, count))
             }
-            ObjectStorage::Folder(folder) => folder.list_part(chain, after, count),
+            ObjectStorage::Folder(folder) => folder.list_chain_objects_after(chain, after, count),
         }
     }
 

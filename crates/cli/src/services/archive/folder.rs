@@ -101,13 +101,18 @@ impl Folder {
         self.check_mount()?;
         let mut all = Vec::new();
         for chain in sorted_file_names(&self.path)?.iter().filter(|name| Chain::is_name(name)) {
-            all.extend(self.list_part(chain, "", usize::MAX)?);
+            all.extend(self.list_chain_objects_after(chain, "", usize::MAX)?);
         }
         Ok(all)
     }
 
     /// Lists up to `count` objects of the backup chain `chain` whose names sort after `after`.
-    pub(super) fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
+    pub(super) fn list_chain_objects_after(
+        &self,
+        chain: &str,
+        after: &str,
+        count: usize,
+    ) -> io::Result<Listing> {
         let names = sorted_file_names(&self.path.join(chain))?
             .into_iter()
             .map(|file| format!("{chain}/{file}"));

@@ -78,7 +78,7 @@ impl<'a> LearnersClient<'a> {
     }
 
     /// Requests a full backup. The error is `PermissionDenied` if the learners refuse the token.
-    pub(super) fn request_base(&mut self) -> io::Result<Response> {
+    pub(super) fn request_base(&mut self) -> io::Result<ResponseReader> {
         self.request_from_any_learner(
             || "/backup/base".to_owned(),
             LEARNER_RESPONSE_TIMEOUT,
@@ -125,7 +125,7 @@ impl<'a> LearnersClient<'a> {
         path: impl Fn() -> String,
         timeout: Duration,
         silence: Duration,
-    ) -> io::Result<Option<Response>> {
+    ) -> io::Result<Option<ResponseReader>> {
         if self.nodes_refreshed_at.elapsed() > NODE_LIST_REFRESH_INTERVAL {
             self.refresh_nodes();
             self.nodes_refreshed_at = Instant::now();
@@ -146,7 +146,7 @@ impl<'a> LearnersClient<'a> {
                     self.preferred_learner_index = first + node;
                     let learner = learners.remove(node).name.clone();
                     let runtime = self.runtime.clone();
-                    return Ok(Some(Response {
+                    return Ok(Some(ResponseReader {
                         learner_name: learner,
                         body,
                         unread: Bytes::new(),
@@ -187,9 +187,9 @@ fn most_useful_error(errors: &[Error]) -> Option<io::Error> {
 }
 
 impl Learners for LearnersClient<'_> {
-    type Response = Response;
+    type Response = ResponseReader;
 
-    fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Response>> {
+    fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<ResponseReader>> {
         let round_at = self.round_started_at;
         let to = URL_SAFE_NO_PAD.encode(&self.archive_url);
         let path = || {
@@ -210,7 +210,7 @@ impl Learners for LearnersClient<'_> {
 }
 
 /// The streamed body of a learner's response, as a blocking `Read`.
-pub(super) struct Response {
+pub(super) struct ResponseReader {
     learner_name: String,
     /// The response from which the chunks of the body are read.
     body: RawResponse,
@@ -221,7 +221,7 @@ pub(super) struct Response {
     runtime: Handle,
 }
 
-impl Read for Response {
+impl Read for ResponseReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
             match self.runtime.block_on(self.body.chunk(self.idle_timeout)) {

@@ -31,7 +31,7 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const SLOWEST_UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 
 /// The minimum time between two warnings about retried requests.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Creates the `Transport` for the S3 library.
 #[derive(Debug)]
@@ -155,10 +155,10 @@ impl Transport {
         HttpError::new(HttpErrorKind::Request, io::Error::other(why))
     }
 
-    /// Warns that a request is retried, at most once in each `WARNING_INTERVAL`.
+    /// Warns that a request is retried, at most once in each `RETRY_WARNING_INTERVAL`.
     fn warn_of_retry(&self, why: &str) {
         let mut warned_at = self.last_retry_warning_at.lock();
-        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+        if warned_at.is_none_or(|at| at.elapsed() >= RETRY_WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
             print_to_stderr(&format!(
                 "warning: a request to S3 has failed, and is repeated: {why}"

@@ -226,7 +226,7 @@ impl DataDir {
 
     /// Creates and locks the directory. The lock is held until the returned file is dropped.
     pub(super) fn lock(&self) -> Result<File, Failure> {
-        let failed = |error| self.write_failure(&error);
+        let failed = |error| self.cannot_write_failure(&error);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
         let lock = File::open(&self.path).map_err(failed)?;
         // Other errors are ignored: some file systems cannot lock directories, and the nodes still
@@ -238,7 +238,7 @@ impl DataDir {
         Ok(lock)
     }
 
-    pub(super) fn write_failure(&self, error: &io::Error) -> Failure {
+    pub(super) fn cannot_write_failure(&self, error: &io::Error) -> Failure {
         Failure::io(format_args!("write in {}", self.path.display()), error)
     }
 
@@ -251,7 +251,7 @@ impl DataDir {
         config: &str,
         env: &Env,
     ) -> Result<(), Failure> {
-        let failed = |error| self.write_failure(&error);
+        let failed = |error| self.cannot_write_failure(&error);
         let own = members.own_machine_name();
         if flags.joins_existing_cluster()?
             && !self.path.join(Config::join_marker_name(&own)).exists()

@@ -42,7 +42,7 @@ use crate::services::join::JoiningMachine;
 use crate::services::{daemon, start};
 
 /// The comment at the top of the generated configuration file.
-const FILE_HEADER: &str =
+const GENERATED_CONFIG_HEADER: &str =
     "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
 
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
@@ -140,7 +140,8 @@ fn request_join(
     let had_key = dir.node_key_file().exists();
     *lock = Some(lock.take().map_or_else(|| dir.lock(), Ok)?);
     if !has_data {
-        dir.write_join_marker(&own.name, &flags).map_err(|error| dir.write_failure(&error))?;
+        dir.write_join_marker(&own.name, &flags)
+            .map_err(|error| dir.cannot_write_failure(&error))?;
         if !flags.joins_existing_cluster()? {
             output::print_to_stderr(
                 "this member has begun to join; a new cluster needs an empty --data-dir",
@@ -149,7 +150,7 @@ fn request_join(
     }
     key::ensure_node_key_file(dir, members, &mut flags)
         .and_then(|()| auto_tls::write_auto_certificates(&flags, dir, own))
-        .map_err(|error| dir.write_failure(&error))?;
+        .map_err(|error| dir.cannot_write_failure(&error))?;
     let derived_key = fs::read(dir.node_key_file()).ok().filter(|_| !had_key);
     let joining = JoiningMachine {
         config,
@@ -212,7 +213,7 @@ fn flags_to_config_yaml(
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine_name());
-    Ok(format!("{FILE_HEADER}\n{run}\n{}", document.to_yaml()))
+    Ok(format!("{GENERATED_CONFIG_HEADER}\n{run}\n{}", document.to_yaml()))
 }
 
 /// Returns the failure for an invalid flag, with exit code 2.

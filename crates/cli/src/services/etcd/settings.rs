@@ -89,13 +89,13 @@ pub(super) fn translate_setting_flags(
         document.set("election", "heartbeat_ms", heartbeat);
         document.set("election", "timeout_ms", timeout);
     }
-    translate_history(flags, document)?;
-    translate_sizes(flags, dir, document)?;
-    translate_log(flags, document)
+    translate_compaction_flags(flags, document)?;
+    translate_size_limit_flags(flags, dir, document)?;
+    translate_logging_flags(flags, document)
 }
 
 /// Adds the store's quota and the size limits of transactions, requests and messages to `document`.
-fn translate_sizes(
+fn translate_size_limit_flags(
     flags: &mut Flags,
     dir: &DataDir,
     document: &mut ConfigDocument,
@@ -124,7 +124,7 @@ fn translate_sizes(
     Ok(())
 }
 
-fn translate_log(flags: &Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
+fn translate_logging_flags(flags: &Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
     let level = match flags.text("log-level").map(str::to_ascii_lowercase).as_deref() {
         None => flags.is_on("debug").then(|| "debug".to_owned()),
         Some(level @ ("debug" | "info" | "warn" | "error")) => Some(level.to_owned()),
@@ -144,13 +144,16 @@ fn translate_log(flags: &Flags, document: &mut ConfigDocument) -> Result<(), Fai
 
 /// Translates etcd's auto-compaction flags into the settings for how much history of the keys is
 /// kept.
-fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result<(), Failure> {
-    const RETENTION: &str = "auto-compaction-retention";
-    let retention = flags.text(RETENTION).unwrap_or("0");
+fn translate_compaction_flags(
+    flags: &mut Flags,
+    document: &mut ConfigDocument,
+) -> Result<(), Failure> {
+    const RETENTION_FLAG: &str = "auto-compaction-retention";
+    let retention = flags.text(RETENTION_FLAG).unwrap_or("0");
     let hours = retention.parse::<u64>().map(|hours| hours.saturating_mul(3_600_000));
     let ms = hours.or_else(|_| Unit::Milliseconds.read(retention));
     let ms = ms.map_err(|_| {
-        flags.invalid_value_failure(RETENTION, "a number, or a duration such as 30m")
+        flags.invalid_value_failure(RETENTION_FLAG, "a number, or a duration such as 30m")
     })?;
     let is_count = retention.parse::<u64>().is_ok();
     let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
@@ -160,7 +163,7 @@ fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result
             document.set(
                 "etcd",
                 "history_revisions",
-                clamped_number(flags, RETENTION, 1..=HISTORY_REVISIONS_MAX)?,
+                clamped_number(flags, RETENTION_FLAG, 1..=HISTORY_REVISIONS_MAX)?,
             );
             HISTORY_MINUTES_MAX
         }
@@ -168,7 +171,7 @@ fn translate_history(flags: &mut Flags, document: &mut ConfigDocument) -> Result
         // nanoseconds as a number of revisions, and so never compacts.
         "revision" => {
             flags.add_warning(format!(
-                "--{RETENTION} is ignored: the mode `revision` needs a number"
+                "--{RETENTION_FLAG} is ignored: the mode `revision` needs a number"
             ));
             HISTORY_MINUTES_MAX
         }

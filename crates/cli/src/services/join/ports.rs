@@ -82,13 +82,14 @@ pub(super) async fn serve_ports_while_joining(
                 (true, true) => access.callers_tls.clone(),
                 (true, false) => Tls::default(),
             };
-            let listener = bind(url).await.with_context(|| format!("open the {name} port"))?;
+            let listener =
+                bind_listen_url(url).await.with_context(|| format!("open the {name} port"))?;
             let port = WaitingPortService {
                 tls,
                 wait_reason: reason.subscribe(),
                 address_check: callback.clone(),
             };
-            port.serve(listener);
+            port.spawn_server(listener);
         }
     }
     for path in &config.callers.sockets {
@@ -98,12 +99,12 @@ pub(super) async fn serve_ports_while_joining(
             wait_reason: reason.subscribe(),
             address_check: None,
         }
-        .serve(listener);
+        .spawn_server(listener);
     }
     Ok(())
 }
 
-async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
+async fn bind_listen_url(url: Url) -> Result<Listener, paxosd_http::BindError> {
     Ok(Listener::Tcp(if url.is_wildcard() {
         paxosd_http::bind_all(url.port).await?
     } else {
@@ -112,7 +113,7 @@ async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
 }
 
 impl WaitingPortService {
-    fn serve(self, listener: Listener) {
+    fn spawn_server(self, listener: Listener) {
         let shutdown = (CancellationToken::new(), TaskTracker::new());
         tokio::spawn(paxosd_http::serve_fairly(
             listener,

@@ -15,7 +15,7 @@ use paxosd_http::tls::pem::Content;
 use paxosd_http::tls::{Expiry, Position};
 
 use self::directory::{CertsDirectory, ChangedFiles};
-use self::new_ca::CaChange;
+use self::new_ca::CaReplacementRun;
 use crate::args::CertsArgs;
 use crate::connect::config::{has_cluster_file, load_cluster_config_as_written};
 use crate::connect::credentials::PAXOSD_CA_FILE;
@@ -44,7 +44,7 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
             .hint("name its configuration with --config"));
         }
         return block_on(
-            CaChange { args, directory: &directory, config: &config, env }.run_next_step(),
+            CaReplacementRun { args, directory: &directory, config: &config, env }.run_next_step(),
         );
     }
     let is_new = !has_ca_files(dir);

@@ -62,7 +62,7 @@ enum CaReplacementStep {
 }
 
 /// One invocation of `paxosd certs --new-ca`.
-pub(super) struct CaChange<'a> {
+pub(super) struct CaReplacementRun<'a> {
     pub(super) args: &'a CertsArgs,
     /// The directory with the cluster's CA and certificates.
     pub(super) directory: &'a CertsDirectory,
@@ -70,7 +70,7 @@ pub(super) struct CaChange<'a> {
     pub(super) env: &'a Env,
 }
 
-impl CaChange<'_> {
+impl CaReplacementRun<'_> {
     /// Takes the next step if the last one is complete, and prints what to do.
     pub(super) async fn run_next_step(&self) -> Result<(), Failure> {
         let last = self.last_completed_step()?;

@@ -15,7 +15,7 @@ use paxosd_core::backup::archive::{ArchiveError, Span};
 use paxosd_storage::{Replacement, directory_of};
 
 use crate::args::ArchiveArgs;
-use crate::args::archive::{AccessArgs, Order};
+use crate::args::archive::{AccessArgs, ArchiveCommand};
 use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::output::{self, Table, moment};
@@ -29,15 +29,15 @@ use crate::services::backup_file::{backup_write_failure, create_temporary_backup
 /// Runs a subcommand of `paxosd archive`.
 pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
     match &args.order {
-        Order::Run(args) => archiver::run(args, env),
-        Order::List { archive, access } => list_restorable_spans(archive, access, env),
-        Order::Check { archive, moment, nodes, config } => {
+        ArchiveCommand::Run(args) => archiver::run(args, env),
+        ArchiveCommand::List { archive, access } => list_restorable_spans(archive, access, env),
+        ArchiveCommand::Check { archive, moment, nodes, config } => {
             check::check_archive(archive, moment, &nodes.urls, config.as_deref(), env)
         }
-        Order::Retire { nodes, config } => {
+        ArchiveCommand::Retire { nodes, config } => {
             block_on(retire::retire_archivers(&nodes.urls, config.as_deref(), env))
         }
-        Order::Extract { archive, file, moment } => {
+        ArchiveCommand::Extract { archive, file, moment } => {
             let failed = |error| backup_write_failure(file, &error);
             if file.is_dir() || file == Path::new("-") {
                 return Err(failed(io::Error::other("name a file")));

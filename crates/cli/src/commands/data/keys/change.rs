@@ -10,7 +10,7 @@ use paxosd_config::Env;
 use crate::args::{Format, GatewayArgs};
 use crate::connect::connect;
 use crate::output;
-use crate::output::changes::{write_failure, write_success_message};
+use crate::output::changes::{format_written_revision, write_error_mapper};
 use crate::output::exit::Failure;
 
 /// Prints the result of a change of one key.
@@ -18,8 +18,8 @@ pub(super) fn print_write_result(
     written: Result<Response<Written>, Error>,
     format: Format,
 ) -> Result<(), Failure> {
-    let doubt = write_failure("the key was changed", "read the key before you try again");
-    output::print_response(format, written.map_err(doubt), write_success_message)
+    let doubt = write_error_mapper("the key was changed", "read the key before you try again");
+    output::print_response(format, written.map_err(doubt), format_written_revision)
 }
 
 /// Writes a key with a new lease.
@@ -38,7 +38,7 @@ pub(super) async fn put_with_new_lease(
             let is_temporary = error.is_temporary();
             let failure = Failure::from(error).with_headline("the key was not written");
             let failure = if is_temporary { failure.hint("try again later") } else { failure };
-            return output::print_response(args.output, Err(failure), write_success_message);
+            return output::print_response(args.output, Err(failure), format_written_revision);
         }
     };
     let written = put.lease(lease.id()).await;
@@ -59,7 +59,7 @@ pub(super) async fn delete_prefix(
     env: &Env,
 ) -> Result<(), Failure> {
     let done = connect(args, env).await?.txn(&Txn::new().then(Op::delete_prefix(prefix))).await;
-    let doubt = write_failure("the keys were deleted", "list the keys before you try again");
+    let doubt = write_error_mapper("the keys were deleted", "list the keys before you try again");
     output::print_response(
         args.output,
         done.map_err(doubt),
@@ -73,7 +73,7 @@ pub(super) async fn delete_prefix(
 
 /// Drops the history before `revision`.
 pub(super) async fn compact(revision: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
-    let doubt = write_failure("the history was compacted", "it is safe to try again");
+    let doubt = write_error_mapper("the history was compacted", "it is safe to try again");
     let done = connect(args, env).await?.compact(revision).await.map_err(doubt);
     output::print_response(args.output, done, |_| {
         format!("ok: the history begins at revision {revision}")

@@ -33,7 +33,7 @@ pub(super) struct GuardedCommand {
     guard_pipe: pipe::Sender,
     /// The read end of `guard_pipe`. The guard process opens it by its path in `/proc`. If the
     /// guard inherited the descriptor instead, the command would inherit it too.
-    _reader: pipe::Receiver,
+    _guard_pipe_reader: pipe::Receiver,
 }
 
 impl GuardedCommand {
@@ -45,9 +45,9 @@ impl GuardedCommand {
         kill_at: Duration,
     ) -> Result<Self, Failure> {
         let descendants = Descendants::become_subreaper()?;
-        let (orders, reader) =
+        let (sender, reader) =
             pipe::pipe().map_err(|error| Failure::io("start the command", &error))?;
-        send_to_guard(&orders, GuardMessage::KillAt(kill_at));
+        send_to_guard(&sender, GuardMessage::KillAt(kill_at));
         let path = format!("{}/fd/{}", descendants.own_proc_directory(), reader.as_raw_fd());
         let guard = spawn_under_subcommand(command, |guard| {
             guard.args(["--orders", &path]).envs(variables);
@@ -56,8 +56,8 @@ impl GuardedCommand {
             descendants,
             guard_pid: guard,
             guard_status: None,
-            guard_pipe: orders,
-            _reader: reader,
+            guard_pipe: sender,
+            _guard_pipe_reader: reader,
         })
     }
 
@@ -123,8 +123,8 @@ impl GuardedCommand {
     }
 }
 
-fn send_to_guard(orders: &pipe::Sender, order: GuardMessage) {
+fn send_to_guard(sender: &pipe::Sender, message: GuardMessage) {
     // Ignore a failure: the pipe is full only if the guard process hangs. A short line is written
     // completely or not at all.
-    rustix::io::write(orders, format!("{order}\n").as_bytes()).ok();
+    rustix::io::write(sender, format!("{message}\n").as_bytes()).ok();
 }

@@ -1,7 +1,7 @@
 //! The guard: a process between `paxosd lock` and its command, which ensures that no process of the
 //! command outlives the lock.
 //!
-//! `paxosd lock` sends orders to the guard through a pipe. The guard kills the command and its
+//! `paxosd lock` sends messages to the guard through a pipe. The guard kills the command and its
 //! descendants when the pipe closes or the lease expires. So they are also killed if `paxosd lock`
 //! is itself killed or suspended. When all of them have exited, the guard exits with the command's
 //! exit code.
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::processes::{Descendants, Process, exit_code_of, may_signal};
 use super::signals::{FORWARDED_SIGNALS, Signals};
-use super::{exit_with, uptime};
+use super::{exit_code_to_result, uptime};
 use crate::args::LockChildArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::process::{block_on, current_binary_path, die_with_parent};
@@ -89,8 +89,8 @@ struct Guard {
 /// Runs the hidden subcommand `paxosd under`. With `--orders`, this process becomes the guard.
 /// Without it, this process is the guard's child, and replaces itself with the command.
 pub(crate) fn run_guard_or_exec_command(args: &LockChildArgs) -> Result<(), Failure> {
-    if let Some(orders) = &args.orders {
-        return block_on(run_guard(orders, &args.command));
+    if let Some(pipe_path) = &args.orders {
+        return block_on(run_guard(pipe_path, &args.command));
     }
     // Have the kernel kill the command if the guard is killed together with `paxosd lock`.
     die_with_parent(args.parent)?;
@@ -125,33 +125,33 @@ fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// Runs the guard: starts `command`, and follows the orders from the pipe at `orders` until all
-/// processes have exited.
-async fn run_guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
+/// Runs the guard: starts `command`, and follows the messages from the pipe at `pipe_path` until
+/// all processes have exited.
+async fn run_guard(pipe_path: &Path, command: &[OsString]) -> Result<(), Failure> {
     // A failure is harmless: the guard also works under its original name.
     std::fs::write("/proc/self/comm", GUARD_PROCESS_NAME).ok();
     let mut keyboard = Signals::listen(&KEYBOARD_SIGNALS)?;
     // Catch and ignore these signals. `paxosd lock` receives them too, and decides what to forward.
     let _others = (Signals::listen(&FORWARDED_SIGNALS)?, Signals::listen(&JOB_CONTROL_SIGNALS)?);
-    let orders = pipe::OpenOptions::new().open_receiver(orders);
-    let orders =
-        orders.map_err(|error| Failure::io("reach the process that holds the lock", &error))?;
-    let mut orders = BufReader::new(orders).lines();
+    let receiver = pipe::OpenOptions::new().open_receiver(pipe_path);
+    let receiver =
+        receiver.map_err(|error| Failure::io("reach the process that holds the lock", &error))?;
+    let mut messages = BufReader::new(receiver).lines();
     let mut kill_at =
-        match orders.next_line().await.ok().flatten().as_deref().and_then(GuardMessage::parse) {
+        match messages.next_line().await.ok().flatten().as_deref().and_then(GuardMessage::parse) {
             Some(GuardMessage::KillAt(at)) if uptime() < at => at,
             Some(_) | None => {
                 return Err(Failure::new(Exit::Error, "the lock has expired already"));
             }
         };
-    let mut guard = Guard::start(command)?;
+    let mut guard = Guard::spawn_command(command)?;
     loop {
         let is_past_deadline = uptime() >= kill_at;
         if is_past_deadline {
             guard.signal_command_processes(Signal::KILL);
         }
         if let Some(code) = guard.reap_and_poll_exit_code() {
-            return exit_with(code);
+            return exit_code_to_result(code);
         }
         let pause = if is_past_deadline || guard.empty_proc_scans > 0 {
             EXIT_POLL_INTERVAL
@@ -159,7 +159,7 @@ async fn run_guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
             DEADLINE_POLL_INTERVAL
         };
         tokio::select! {
-            line = orders.next_line(), if !is_past_deadline => {
+            line = messages.next_line(), if !is_past_deadline => {
                 match line.ok().flatten().as_deref().and_then(GuardMessage::parse) {
                     Some(GuardMessage::Signal(signal)) => {
                         guard.forward_signal(signal, &mut keyboard).await;
@@ -177,7 +177,7 @@ async fn run_guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
 }
 
 impl Guard {
-    fn start(command: &[OsString]) -> Result<Self, Failure> {
+    fn spawn_command(command: &[OsString]) -> Result<Self, Failure> {
         Ok(Self {
             descendants: Descendants::become_subreaper()?,
             command_pid: spawn_under_subcommand(command, |_| {})?,
@@ -268,12 +268,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_is_read_as_it_was_written() {
+    fn a_message_is_read_as_it_was_written() {
         let signals = FORWARDED_SIGNALS.map(GuardMessage::Signal);
-        for order in
+        for message in
             signals.into_iter().chain([GuardMessage::KillAt(Duration::from_millis(71_500))])
         {
-            assert_eq!(GuardMessage::parse(&order.to_string()), Some(order));
+            assert_eq!(GuardMessage::parse(&message.to_string()), Some(message));
         }
     }
 }

@@ -95,7 +95,7 @@ async fn run_command_while_locked(
                 // The lease expired while this process was suspended, so the guard process, which
                 // supervises the command, killed it.
                 1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
-                code => return exit_with(code),
+                code => return exit_code_to_result(code),
             },
             signal = signals.next() => command.forward_signal(signal),
             why = &mut removed => break (why.to_string(), true),
@@ -128,6 +128,6 @@ fn interrupted_by(signal: Signal) -> Failure {
 }
 
 /// Returns the result that makes this process exit with the command's exit `code`.
-fn exit_with(code: u8) -> Result<(), Failure> {
+fn exit_code_to_result(code: u8) -> Result<(), Failure> {
     if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
 }

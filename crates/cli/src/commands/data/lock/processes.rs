@@ -24,7 +24,7 @@ pub(super) struct Descendants {
     /// their descendants are ignored.
     preexisting_children: Vec<Pid>,
     /// The stream of SIGCHLD.
-    child_exits: unix::Signal,
+    sigchld_stream: unix::Signal,
 }
 
 /// A running process, as `/proc/PID/status` describes it.
@@ -44,12 +44,12 @@ impl Descendants {
     pub(super) fn become_subreaper() -> Result<Self, Failure> {
         let failed = |error| Failure::io("watch the processes of the command", &error);
         set_child_subreaper(Some(getpid())).map_err(|error| failed(error.into()))?;
-        let child_exits = unix::signal(SignalKind::child()).map_err(failed)?;
+        let sigchld_stream = unix::signal(SignalKind::child()).map_err(failed)?;
         let own = Process::read_from_proc("self").ok_or_else(|| {
             failed(std::io::Error::other("/proc/self/status cannot be read")).hint("mount /proc")
         })?;
         let mut descendants =
-            Self { own_process: own, preexisting_children: Vec::new(), child_exits };
+            Self { own_process: own, preexisting_children: Vec::new(), sigchld_stream };
         if descendants.reap(|_, _| {}) {
             descendants.preexisting_children =
                 descendants.list().into_iter().map(|(id, _)| id).collect();
@@ -64,7 +64,7 @@ impl Descendants {
 
     /// Waits until a child may have exited.
     pub(super) async fn wait_for_sigchld(&mut self) {
-        self.child_exits.recv().await;
+        self.sigchld_stream.recv().await;
     }
 
     /// Reaps the children that have exited, and calls `on_exit` for each. Returns whether any child

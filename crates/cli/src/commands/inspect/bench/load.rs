@@ -176,23 +176,24 @@ impl Drop for Connection {
 
 impl Connection {
     async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, RequestError> {
-        const UNREACHABLE: RequestError = RequestError::Lost("cannot connect");
+        const CANNOT_CONNECT_ERROR: RequestError = RequestError::Lost("cannot connect");
         let address = &endpoint.address;
         let dial = async || {
             let stream = TcpStream::connect(address.to_string()).await?;
             stream.set_nodelay(true).map(|()| stream)
         };
-        let stream = tls.connect(&address.host, dial).await.map_err(|_| UNREACHABLE)?;
+        let stream = tls.connect(&address.host, dial).await.map_err(|_| CANNOT_CONNECT_ERROR)?;
         let stream = TokioIo::new(stream);
-        let host = HeaderValue::try_from(address.to_string()).map_err(|_| UNREACHABLE)?;
+        let host = HeaderValue::try_from(address.to_string()).map_err(|_| CANNOT_CONNECT_ERROR)?;
         // The result of the driver task is ignored: if the connection breaks, the next request
         // fails.
         let (sender, driver) = if api == Api::EtcdGrpc {
             let opened = http2::handshake(TokioExecutor::new(), stream).await;
-            let (sender, connection) = opened.map_err(|_| UNREACHABLE)?;
+            let (sender, connection) = opened.map_err(|_| CANNOT_CONNECT_ERROR)?;
             (Sender::Http2(sender), spawn_local(connection))
         } else {
-            let (sender, connection) = http1::handshake(stream).await.map_err(|_| UNREACHABLE)?;
+            let (sender, connection) =
+                http1::handshake(stream).await.map_err(|_| CANNOT_CONNECT_ERROR)?;
             (Sender::Http1(sender), spawn_local(connection))
         };
         Ok(Self { sender, host_header: host, io_task: driver.abort_handle() })
@@ -205,16 +206,19 @@ impl Connection {
         }
     }
 
-    async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<(), RequestError> {
-        const BROKEN: RequestError = RequestError::Lost("connection broken");
+    async fn send_and_drain_response(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(), RequestError> {
+        const CONNECTION_BROKEN_ERROR: RequestError = RequestError::Lost("connection broken");
         let response = match &mut self.sender {
             Sender::Http1(sender) => {
-                sender.ready().await.map_err(|_| BROKEN)?;
+                sender.ready().await.map_err(|_| CONNECTION_BROKEN_ERROR)?;
                 sender.send_request(request).await
             }
             Sender::Http2(sender) => sender.send_request(request).await,
         };
-        let response = response.map_err(|_| BROKEN)?;
+        let response = response.map_err(|_| CONNECTION_BROKEN_ERROR)?;
         // A successful gRPC call has its status in the trailers, so a status in the headers is an
         // error.
         if let Some(code) = response.headers().get("grpc-status") {
@@ -226,7 +230,7 @@ impl Connection {
         let status = response.status();
         let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
-            frame.map_err(|_| BROKEN)?;
+            frame.map_err(|_| CONNECTION_BROKEN_ERROR)?;
         }
         if status.is_success() {
             Ok(())
@@ -249,7 +253,8 @@ async fn connect_and_send(
         Some(_) | None => connection
             .insert(Connection::open(endpoint, &load.tls, load.request_builder.api).await?),
     };
-    connection.send(load.request_builder.request(number, endpoint, &connection.host_header)).await
+    let request = load.request_builder.request(number, endpoint, &connection.host_header);
+    connection.send_and_drain_response(request).await
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::connect::dev::control::{PendingRequest, Reply, Request as Order};
 
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// How much longer to wait for a client node than that node's own timeout.
 const EXTRA_WAIT_AFTER_NODE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,13 +51,13 @@ pub(super) type PausedNodes = Arc<Mutex<BTreeSet<String>>>;
 
 /// Supplies the nodes of a local cluster whose status the web page shows.
 #[derive(Debug)]
-struct LocalCluster {
+struct LocalSurveySource {
     /// The current configuration, which changes when the supervisor reloads the file.
     config: watch::Receiver<Config>,
     paused_nodes: PausedNodes,
 }
 
-impl Source for LocalCluster {
+impl Source for LocalSurveySource {
     async fn plan(&self) -> Plan {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
@@ -73,37 +73,37 @@ impl Source for LocalCluster {
 
 /// The handlers to which `ROUTES` dispatch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Endpoint {
+enum Handler {
     Index,
     File,
     Cluster,
     Events,
-    Order,
+    NodeCommand,
     Send,
 }
 
 const NEEDS_READ_PERMISSION: Needs = Needs::OneOf(&[Permission::Read]);
 
 /// The routes, each with the permission that it requires if the nodes require tokens.
-const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
-    (Method::GET, "/", (NEEDS_READ_PERMISSION, Endpoint::Index)),
-    (Method::GET, "/page/{file}", (NEEDS_READ_PERMISSION, Endpoint::File)),
-    (Method::GET, "/cluster", (NEEDS_READ_PERMISSION, Endpoint::Cluster)),
-    (Method::GET, "/cluster/events", (NEEDS_READ_PERMISSION, Endpoint::Events)),
+const ROUTES: [(Method, &str, (Needs, Handler)); 6] = [
+    (Method::GET, "/", (NEEDS_READ_PERMISSION, Handler::Index)),
+    (Method::GET, "/page/{file}", (NEEDS_READ_PERMISSION, Handler::File)),
+    (Method::GET, "/cluster", (NEEDS_READ_PERMISSION, Handler::Cluster)),
+    (Method::GET, "/cluster/events", (NEEDS_READ_PERMISSION, Handler::Events)),
     (
         Method::POST,
         "/nodes/{name}/{order}",
-        (Needs::OneOf(&[Permission::Administer]), Endpoint::Order),
+        (Needs::OneOf(&[Permission::Administer]), Handler::NodeCommand),
     ),
-    (Method::POST, "/send", (Needs::OneOf(&[Permission::Write]), Endpoint::Send)),
+    (Method::POST, "/send", (Needs::OneOf(&[Permission::Write]), Handler::Send)),
 ];
 
 /// The HTTP server for the web page of `paxosd dev`.
 struct PageServer {
     /// Queries the status of all nodes, and shares the result among the page's requests.
-    live_cluster_state: Arc<Live<LocalCluster>>,
+    live_cluster_state: Arc<Live<LocalSurveySource>>,
     /// Maps a request's method and path to its required permissions and its handler.
-    router: Router<(Needs, Endpoint)>,
+    router: Router<(Needs, Handler)>,
     /// Sends the page's commands, such as to kill or pause a node, to the supervisor.
     supervisor_requests: mpsc::Sender<PendingRequest>,
     client: HttpClient,
@@ -124,7 +124,7 @@ pub(super) async fn start_page_server(
     let config = live.borrow().clone();
     let listener = bind_page_port(&config).await?;
     let address = Address::from(listener.local_addr().ok()?);
-    let nodes = LocalCluster { config: live, paused_nodes: paused.clone() };
+    let nodes = LocalSurveySource { config: live, paused_nodes: paused.clone() };
     let page = PageServer {
         live_cluster_state: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
         router: Router::new(ROUTES).ok()?,
@@ -164,18 +164,18 @@ impl Service for PageServer {
                     return problem.into_response();
                 }
                 match endpoint {
-                    Endpoint::Index => Ok(page::index()),
-                    Endpoint::File => page::file(param("file")),
-                    Endpoint::Cluster => self.handle_get_cluster(&request).await,
-                    Endpoint::Events => {
+                    Handler::Index => Ok(page::index()),
+                    Handler::File => page::file(param("file")),
+                    Handler::Cluster => self.handle_get_cluster(&request).await,
+                    Handler::Events => {
                         let last = sse::last_event_id(request.headers());
                         Ok(self.live_cluster_state.events(last, Some("send")))
                     }
-                    Endpoint::Order => {
+                    Handler::NodeCommand => {
                         self.handle_node_command(request.headers(), param("name"), param("order"))
                             .await
                     }
-                    Endpoint::Send => self.forward_write(request).await,
+                    Handler::Send => self.forward_write(request).await,
                 }
             }
         };
@@ -243,7 +243,7 @@ impl PageServer {
             read_timeout: Duration::from_secs(30),
         };
         let body = read_json(&mut request, &limit).await?;
-        let key = request.headers().get(IDEMPOTENCY_KEY);
+        let key = request.headers().get(IDEMPOTENCY_KEY_HEADER);
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         let timeout =
             Duration::from_millis(self.config.client.timeout_ms) + EXTRA_WAIT_AFTER_NODE_TIMEOUT;
@@ -255,7 +255,7 @@ impl PageServer {
             request.headers_mut().insert(CONTENT_TYPE, JSON);
             // Forward the idempotency key: the page uses it to resend a value whose outcome is
             // unknown.
-            request.headers_mut().extend(key.map(|key| (IDEMPOTENCY_KEY, key.clone())));
+            request.headers_mut().extend(key.map(|key| (IDEMPOTENCY_KEY_HEADER, key.clone())));
             let to = Address::new(&node.host, node.api_port);
             match self.client.proxy(&to, &format!("/send{query}"), request, timeout).await {
                 Ok(response) => return Ok(response),
@@ -306,7 +306,8 @@ mod tests {
 
     impl Service for Echo {
         async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-            let key = request.headers().get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
+            let key =
+                request.headers().get(IDEMPOTENCY_KEY_HEADER).and_then(|key| key.to_str().ok());
             json_response(StatusCode::OK, &json!({ "key": key, "path": request.uri().to_string() }))
         }
     }
@@ -318,7 +319,7 @@ mod tests {
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, JSON);
         headers.insert(ORIGIN, origin.parse().unwrap());
-        headers.insert(IDEMPOTENCY_KEY, "order-1".parse().unwrap());
+        headers.insert(IDEMPOTENCY_KEY_HEADER, "order-1".parse().unwrap());
         anonymous_client(Tls::default())
             .call(page, path, request, Duration::from_secs(10))
             .await

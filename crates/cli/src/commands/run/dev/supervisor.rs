@@ -119,7 +119,7 @@ pub(super) async fn supervise_cluster(
         tasks,
     };
 
-    let outcome = match supervisor.start_all(&names) {
+    let outcome = match supervisor.start_processes(&names) {
         Ok(()) => Ok(supervisor.handle_events_until_stop(&mut signals, requests, exits).await),
         Err(failure) => Err(failure),
     };
@@ -156,7 +156,7 @@ pub(super) async fn supervise_cluster(
 }
 
 impl Supervisor {
-    fn start_all(&mut self, names: &[String]) -> Result<(), Failure> {
+    fn start_processes(&mut self, names: &[String]) -> Result<(), Failure> {
         let wanted = self.processes.iter().filter(|process| names.contains(&process.name));
         let wanted: Vec<Process> = wanted.cloned().collect();
         let count = wanted.iter().map(|process| process.nodes.len()).sum::<usize>();
@@ -172,11 +172,11 @@ impl Supervisor {
             self.folder.display_logs_path()
         ));
         wanted.iter().try_for_each(|process| {
-            self.spawn(process).map(drop).map_err(|text| Failure::new(Exit::Error, text))
+            self.spawn_child(process).map(drop).map_err(|text| Failure::new(Exit::Error, text))
         })
     }
 
-    fn spawn(&mut self, process: &Process) -> Result<Child, String> {
+    fn spawn_child(&mut self, process: &Process) -> Result<Child, String> {
         let name = &process.name;
         let child =
             Child::start(process, &self.folder, self.child_exit_sender.clone(), &self.tasks);
@@ -244,7 +244,7 @@ impl Supervisor {
         // The node may have been started again in the meantime.
         if self.children.get(name).is_some_and(|child| child.pid == *pid) {
             self.children.remove(name);
-            self.set_paused(name, false);
+            self.record_paused_state(name, false);
             // Delete the pid file, which would otherwise name a process that no longer exists.
             drop(fs::remove_file(self.folder.pid_file(name)));
         }
@@ -331,7 +331,7 @@ impl Supervisor {
         if !taken.is_empty() {
             return Err(Reply::refused(format!("in use by another process: {}", taken.join(", "))));
         }
-        let child = self.spawn(&process).map_err(Reply::refused)?;
+        let child = self.spawn_child(&process).map_err(Reply::refused)?;
         Ok((child, process))
     }
 
@@ -386,7 +386,7 @@ impl Supervisor {
             return Reply::refused(format!("{name} is not running"));
         };
         child.signal(Signal::STOP);
-        self.set_paused(name, true);
+        self.record_paused_state(name, true);
         Reply::done(format!("{name} (pid {}) is paused", child.pid))
     }
 
@@ -395,11 +395,11 @@ impl Supervisor {
             return Reply::refused(format!("{name} is not running"));
         };
         child.signal(Signal::CONT);
-        self.set_paused(name, false);
+        self.record_paused_state(name, false);
         Reply::done(format!("{name} (pid {}) goes on", child.pid))
     }
 
-    fn set_paused(&self, name: &str, is_paused: bool) {
+    fn record_paused_state(&self, name: &str, is_paused: bool) {
         let mut paused = self.paused_nodes.lock();
         for node in process::find_by_process_or_node_name(&self.processes, name)
             .into_iter()

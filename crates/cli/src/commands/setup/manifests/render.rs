@@ -14,7 +14,7 @@ const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::C
 
 /// The Kubernetes node ports for callers outside of Kubernetes. Each item is a role, the node port
 /// for its API, and the node port for its monitoring.
-const NODE_PORTS: [(Role, u16, u16); 3] =
+const KUBERNETES_NODE_PORTS: [(Role, u16, u16); 3] =
     [(Role::Client, 30601, 30801), (Role::Proposer, 30301, 30811), (Role::Learner, 30501, 30821)];
 
 /// The YAML section that limits the size of the key-value store. It is appended to a configuration
@@ -64,7 +64,7 @@ pub(super) fn render_manifest_files(config: &Config, except: &[String]) -> Vec<(
     let ingress = include_str!("templates/ingress.yaml").to_owned()
         + &fill_placeholders(&paths, &[("prefix", &""), ("port", &"api")])
         + &fill_placeholders(&paths, &[("prefix", &"/monitor"), ("port", &"monitor")]);
-    let node_ports = NODE_PORTS.into_iter().filter_map(|(role, api, monitor)| {
+    let node_ports = KUBERNETES_NODE_PORTS.into_iter().filter_map(|(role, api, monitor)| {
         let first = config.with_role(role).min_by_key(|node| node.id)?;
         let service = fill_template_for_node(include_str!("templates/node-port.yaml"), first);
         Some(fill_placeholders(
