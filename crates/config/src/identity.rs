@@ -132,6 +132,7 @@ struct NodeVariables {
 }
 
 impl NodeVariables {
+    /// Reads the three variables from `env`. Adds an error for each invalid value.
     fn read(env: &Env, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             id: parse_variable(env, NODE_ID, errors, parse_id),
@@ -141,6 +142,7 @@ impl NodeVariables {
     }
 }
 
+// The names of the environment variables that describe the node of this process.
 const PAXOSD_NAME: &str = "PAXOSD_NAME";
 const NODE_ID: &str = "NODE_ID";
 const NODE_ROLE: &str = "NODE_ROLE";

@@ -251,6 +251,7 @@ impl<'a> MachineChecker<'a> {
         self.record_error(&path.key(key), taken);
     }
 
+    /// Checks that the machine uses no port twice, and no port of an earlier machine on its host.
     fn check_ports(&mut self, path: &KeyPath, machine: &'a MachineConfig, config: &Config) {
         if let Some((key, message)) = machine.port_error() {
             self.record_error(&path.key(key), Some(message));
@@ -271,6 +272,7 @@ impl<'a> MachineChecker<'a> {
         self.record_error(&path.key("host"), message);
     }
 
+    /// Checks that the machine's listen URLs and `client_urls` can be parsed.
     fn check_urls(&mut self, path: &KeyPath, machine: &MachineConfig) {
         for (key, urls) in
             machine.listen_url_lists().into_iter().chain([("client_urls", &machine.client_urls)])

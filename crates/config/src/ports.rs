@@ -74,9 +74,13 @@ impl MachineConfig {
         client
     }
 
-    /// The port on which the machine listens for other machines, or `None` if it has none. A
-    /// machine whose nodes have separate ports needs no such port. It still opens one if
-    /// `peer_port` is set, so that an operator can prepare a switch to shared ports.
+    /// Returns the peer port, on which this machine accepts connections from other machines, or
+    /// `None` if the machine opens no peer port.
+    ///
+    /// Normally the machine's nodes share the peer port, which is `peer_port` or else the default.
+    /// If `api_ports` or `monitor_ports` is set, each node listens on its own ports instead. The
+    /// machine then opens a peer port only if `peer_port` is set, which lets an operator prepare a
+    /// switch to shared ports.
     #[must_use]
     pub fn open_peer_port(&self) -> Option<u16> {
         self.peer_port.or((!self.has_node_ports()).then_some(DEFAULT_PEER_PORT))
@@ -120,6 +124,7 @@ impl MachineConfig {
         ]
     }
 
+    /// Returns the monitor ports of the machine's nodes, in the order of `ROLES`.
     pub(super) fn node_monitor_ports(&self) -> [u16; 4] {
         self.monitor_ports.unwrap_or(DEFAULT_MONITOR_PORTS)
     }

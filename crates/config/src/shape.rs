@@ -54,6 +54,7 @@ impl ShapeChecker<'_> {
         self.errors.push(self.source.error(path, message));
     }
 
+    /// Checks each key at the top of the file, and everything below it.
     fn check_top_level(&mut self, top: &Mapping) {
         let root = KeyPath::default();
         for (key, value) in top {
@@ -84,6 +85,7 @@ impl ShapeChecker<'_> {
         }
     }
 
+    /// Checks that `value`, the top-level key `machines`, is a non-empty list of valid entries.
     fn check_machines(&mut self, path: &KeyPath, value: &Value) {
         let Some(machines) = value.as_sequence().filter(|it| !it.is_empty()) else {
             return self
@@ -102,6 +104,7 @@ impl ShapeChecker<'_> {
         }
     }
 
+    /// Checks the fields of one entry under `machines`.
     fn check_machine(&mut self, path: &KeyPath, fields: &Mapping) {
         for (key, value) in fields {
             let Some(key) = self.key_as_str_or_record_error(path, key) else { continue };
@@ -151,6 +154,7 @@ impl ShapeChecker<'_> {
         }
     }
 
+    /// Checks that `value`, the top-level key `nodes`, is a list of valid node entries.
     fn check_nodes(&mut self, path: &KeyPath, value: &Value) {
         let Value::Sequence(nodes) = value else {
             let message = format!(
@@ -208,6 +212,7 @@ impl ShapeChecker<'_> {
         }
     }
 
+    /// Checks that `value` has the type and the range that `kind` allows for the setting at `path`.
     fn check_value(&mut self, path: &KeyPath, value: &Value, kind: ValueKind) {
         let key = path.last_key();
         let fits = match (kind, value) {
@@ -292,6 +297,7 @@ fn is_valid_flag_or_word(text: &str, kind: ValueKind) -> bool {
     }
 }
 
+/// Parses `text` in the unit of the setting `key`, and checks that it is in the range of `kind`.
 fn check_number(key: &str, text: &str, kind: ValueKind) -> Result<(), String> {
     check_in_range(lenient::parse_number(text, Unit::of_setting(key))?, kind)
 }

@@ -160,6 +160,7 @@ pub(super) struct HealthCheck {
 }
 
 impl HealthCheck {
+    /// Creates the result of a health check that has failed.
     pub(super) fn failed(name: &str, detail: &str) -> Self {
         Self { name: name.to_owned(), ok: false, detail: Some(detail.to_owned()) }
     }
@@ -180,6 +181,7 @@ fn describe_failed_checks(failed: &[HealthCheck]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join(", "))
 }
 
+/// Returns the health checks that have failed, according to a `/health` response.
 fn failed_checks(reply: &Reply) -> Vec<HealthCheck> {
     if reply.status.is_success() {
         return Vec::new();
@@ -313,6 +315,7 @@ async fn request_health_and_metrics(
 }
 
 impl QueryFailure {
+    /// Classifies the `error` of a request to a node.
     fn of(error: ClientError) -> Self {
         match error {
             ClientError::OtherCluster { other, .. } => Self::Foreign(other),
@@ -405,6 +408,7 @@ impl QueriedNode {
         self.target.role == Role::Acceptor && self.target.votes
     }
 
+    /// Returns whether the node has responded, and has passed all its health checks.
     pub(super) fn is_healthy(&self) -> bool {
         self.report().is_some_and(|report| report.failed_checks.is_empty())
     }

@@ -171,6 +171,7 @@ pub const fn memory_needed(bytes_max: u64) -> u64 {
     bytes_max / 100 * MEMORY_NEEDED_PERCENT_OF_QUOTA + MEMORY_BESIDES_STORE_BYTES
 }
 
+/// Returns `part` as a percentage of `whole`, rounded down, or 0 if `whole` is 0.
 fn percent(part: u64, whole: u64) -> u64 {
     part.saturating_mul(100).checked_div(whole).unwrap_or(0)
 }

@@ -248,6 +248,7 @@ fn newest_values(nodes: &[QueriedNode]) -> Vec<Value> {
     ahead.map(NodeState::recent_values).unwrap_or_default()
 }
 
+/// Builds the report's entry for `node`. An acceptor's entry includes its median sync time.
 fn node_entry(node: &QueriedNode, activity: &BTreeMap<NodeId, NodeActivity>) -> Node {
     let activity = activity.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
     let sync_ms = activity.and_then(|activity| activity.syncs.quantile_ms(0.5));

@@ -136,6 +136,8 @@ pub struct MomentArgs {
 }
 
 impl MomentArgs {
+    /// Returns the point in the archive that the options select: a time, a revision, or by default
+    /// the newest state.
     pub(crate) fn target(&self) -> Target {
         let revision = self.revision.or(self.before.map(|before| before - 1)).map(Revision::new);
         self.at_ms.map(Target::Time).or(revision.map(Target::Revision)).unwrap_or(Target::Newest)

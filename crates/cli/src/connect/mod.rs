@@ -58,6 +58,7 @@ pub(crate) struct Gateways {
 }
 
 impl Gateways {
+    /// Builds a client for these nodes, with the user's credentials and the timeout in `args`.
     pub(crate) fn client(&self, args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
         let http = http_client(self.config.as_ref(), env)?;
         let client =

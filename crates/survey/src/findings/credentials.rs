@@ -38,6 +38,7 @@ pub(crate) struct Credentials {
 }
 
 impl ClusterView<'_> {
+    /// Reports problems with certificates, tokens, users and the authentication of peers.
     pub(super) fn check_credentials(&self, found: &mut Findings) {
         found.confirmed.extend(self.credentials_refused_finding());
         found.confirmed.extend(self.expiring_certificate_findings());

@@ -40,6 +40,7 @@ impl ClusterView<'_> {
         waits && (!self.has_quorum() || self.leader.is_none())
     }
 
+    /// Reports nodes that are down, fail a health check, or belong to another cluster.
     pub(super) fn check_unhealthy_nodes(&self, found: &mut Findings) {
         // Skip nodes that are already reported as having lost or mixed-up data directories, because
         // the advice for a single node would mislead.

@@ -10,6 +10,7 @@ use crate::capacity::{KeyStore, Shortage};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
+    /// Reports disks that are full or nearly full, and a key-value store that is near its quota.
     pub(super) fn check_space(&self, found: &mut Findings) {
         found.confirmed.extend(self.disks_full_finding());
         let mut add = |nodes: &[&QueriedNode], Shortage { kind, text, advice, value }| {

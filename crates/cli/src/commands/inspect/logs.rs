@@ -311,6 +311,7 @@ async fn print_new_events(
 }
 
 impl EventCursor {
+    /// Returns the cursor from which a stream continues after `event`.
     fn of(event: &Event) -> Self {
         Self { seq: event.seq, event_time: Some(event.at.clone()) }
     }

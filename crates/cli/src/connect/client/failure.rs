@@ -15,6 +15,7 @@ impl From<Error> for Failure {
     }
 }
 
+/// Returns the exit code for a command that has failed with `error`.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
 fn exit_of(error: &Error) -> Exit {
     match error.kind() {

@@ -216,6 +216,7 @@ fn cluster_id(name: &str) -> Option<ClusterId> {
     (!name.is_empty() && HeaderValue::try_from(name).is_ok()).then(|| ClusterId::new(name))
 }
 
+/// Builds a `Node` whose API and monitor endpoints are both `at`.
 fn node_at(at: Endpoint, name: String, id: NodeId, role: Role, cluster: ClusterId) -> Node {
     let api = Endpoint { name: Some(name.clone()), cluster: Some(cluster), ..at };
     Node { name, id, role, monitor: api.clone(), api }

@@ -54,6 +54,7 @@ impl Folder {
         Ok(Self { path: path.canonicalize()?, ..folder })
     }
 
+    /// Stores the concatenated `pieces` as the object `name`.
     pub(super) fn put(&self, name: &str, pieces: &[Bytes]) -> io::Result<()> {
         self.check_mount()?;
         let [path, temporary] =
@@ -70,6 +71,7 @@ impl Folder {
         self.sync_directory(chain)
     }
 
+    /// Returns the contents of the object `name`.
     pub(super) fn get(&self, name: &str) -> io::Result<Bytes> {
         let mut read = fs::read(self.path.join(name));
         // Retry with pauses: while its server is down, a network share can return the same error as
@@ -97,6 +99,7 @@ impl Folder {
         })
     }
 
+    /// Lists the objects of all backup chains.
     pub(super) fn list(&self) -> io::Result<Listing> {
         self.check_mount()?;
         let mut all = Vec::new();

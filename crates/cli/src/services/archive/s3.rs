@@ -46,6 +46,7 @@ pub(super) struct InColdStorage(String);
 pub(super) struct S3(PrefixStore<AmazonS3>);
 
 impl S3 {
+    /// Stores the concatenated `pieces` as the object `name`.
     pub(super) async fn put(&self, name: &str, pieces: Vec<Bytes>) -> io::Result<()> {
         let stored = self.0.put(&name.into(), pieces.into_iter().collect()).await;
         stored.map(drop).map_err(|error| match to_io_error(&error) {
@@ -56,12 +57,14 @@ impl S3 {
         })
     }
 
+    /// Returns the contents of the object `name`.
     pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
         async { self.0.get(&name.into()).await?.bytes().await }
             .await
             .map_err(|error| to_io_error(&error))
     }
 
+    /// Lists the objects of all backup chains.
     pub(super) async fn list(&self) -> io::Result<Listing> {
         let list = |chain| self.0.list(Some(&chain)).map_ok(listing_entry).try_collect::<Listing>();
         let listings = stream::iter(self.list_chain_prefixes().await?)
@@ -97,6 +100,7 @@ impl S3 {
             .map_err(|error| to_io_error(&error))
     }
 
+    /// Deletes the objects `names`. An object that is already gone is not an error.
     pub(super) async fn delete(&self, names: &[String]) -> io::Result<()> {
         let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
         let mut results = self.0.delete_stream(stream::iter(paths).boxed());

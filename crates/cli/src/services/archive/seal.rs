@@ -29,6 +29,7 @@ type KeyId = [u8; 4];
 pub(super) struct EncryptionKeys(Vec<(KeyId, RandomizedNonceKey)>);
 
 impl EncryptionKeys {
+    /// Loads the keys from `file`, the value of `--key-file`.
     pub(super) fn read(file: &Path) -> Result<Self, Failure> {
         let text = NamedFile::new("--key-file", &file.to_string_lossy(), None).text();
         Self::parse(&text.map_err(|error| Failure::new(Exit::Error, error))?).ok_or_else(|| {
@@ -41,6 +42,8 @@ impl EncryptionKeys {
         })
     }
 
+    /// Derives a key from each non-empty line of `text`. Returns `None` if there is no such line,
+    /// or if a line is too short or has several words.
     fn parse(text: &str) -> Option<Self> {
         let key = |line: &str| {
             (line.len() >= KEY_CHARS_MIN && !line.contains(char::is_whitespace)).then_some(())?;

@@ -89,12 +89,14 @@ impl Flags {
         items.map(str::trim).filter(|item| !item.is_empty()).collect()
     }
 
+    /// Parses the value of the flag `name` as a comma-separated list of URLs.
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
         let urls: Result<_, String> =
             self.comma_separated_values(name).into_iter().map(str::parse).collect();
         urls.map_err(|why| usage_error(format!("--{name}: {why}")))
     }
 
+    /// Parses the value of the flag `name` as an integer. Returns `None` if the flag is not set.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let number = self.text(name).map(str::parse).transpose();
         number.map_err(|_| self.invalid_value_failure(name, "a whole number"))

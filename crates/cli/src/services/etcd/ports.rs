@@ -216,6 +216,7 @@ fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
         .hint(format!("add some of these:\n    {}", offered.join("\n    "))))
 }
 
+/// Returns the distinct URLs in the flag `name`, or `default_url` if the flag lists none.
 fn listen_urls(flags: &Flags, name: &str, default_url: Option<&str>) -> Result<Vec<Url>, Failure> {
     let given = flags.urls(name)?;
     let default_url = default_url.filter(|_| given.is_empty()).and_then(|url| url.parse().ok());

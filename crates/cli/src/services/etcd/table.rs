@@ -123,6 +123,7 @@ impl Flag {
         })
     }
 
+    /// Looks up the flag `name`, ignoring the prefix `experimental-`.
     pub(super) fn named(name: &str) -> Option<Self> {
         let name = name.strip_prefix("experimental-").unwrap_or(name);
         Self::all().find(|flag| flag.name == name)

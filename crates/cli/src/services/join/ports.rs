@@ -142,6 +142,7 @@ impl WaitingPortService {
         )
     }
 
+    /// Returns the message that tells callers why this machine is still waiting to join.
     fn wait_message(&self) -> String {
         format!("{WAITING_TO_JOIN_PREFIX}: {}", *self.wait_reason.borrow())
     }
@@ -170,6 +171,8 @@ impl Service for WaitingPortService {
 }
 
 impl AddressCheckHandler {
+    /// Responds with a proof that this machine knows `join_secret`. For a `POST`, first stores the
+    /// node key that the request delivers.
     async fn respond(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
         if request.method() == Method::POST {
             self.store_delivered_key(request).await?;

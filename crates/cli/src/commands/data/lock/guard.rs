@@ -72,6 +72,7 @@ pub(super) enum GuardMessage {
 struct Guard {
     /// Finds and signals the command's process, and all processes that the command has started.
     descendants: Descendants,
+    /// The process id of the command, which is the guard's child.
     command_pid: Pid,
     /// Whether there is a controlling terminal. If so, the command stays in our process group, so
     /// that it can read from the terminal, and its descendants are neither signalled nor waited
@@ -121,6 +122,7 @@ pub(super) fn spawn_under_subcommand(
     Ok(Pid::from_child(&child.arg("--").args(command).spawn().map_err(failed)?))
 }
 
+/// Returns whether this process has a controlling terminal.
 fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
@@ -177,6 +179,8 @@ async fn run_guard(pipe_path: &Path, command: &[OsString]) -> Result<(), Failure
 }
 
 impl Guard {
+    /// Makes this process a subreaper, starts `command` as its child, and returns the guard's
+    /// state.
     fn spawn_command(command: &[OsString]) -> Result<Self, Failure> {
         Ok(Self {
             descendants: Descendants::become_subreaper()?,
@@ -204,6 +208,8 @@ impl Guard {
         self.signal_command_processes(signal);
     }
 
+    /// Sends `signal` to the command and all its descendants. With a terminal, signals only the
+    /// command.
     fn signal_command_processes(&self, signal: Signal) {
         if !self.has_terminal {
             self.descendants.signal_all(signal, Some(self.command_pid));
@@ -245,6 +251,7 @@ impl Guard {
 }
 
 impl GuardMessage {
+    /// Parses a line in the format that `Display` writes. Returns `None` for any other line.
     fn parse(line: &str) -> Option<Self> {
         match line.split_once(' ')? {
             ("signal", number) => Signal::from_named_raw(number.parse().ok()?).map(Self::Signal),

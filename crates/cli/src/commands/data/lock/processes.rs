@@ -161,6 +161,7 @@ impl Process {
         self.pids_by_namespace.first().copied().unwrap_or_default()
     }
 
+    /// Reads `/proc/NAME/status`. Returns `None` if the process is gone or is a zombie.
     fn read_from_proc(name: &str) -> Option<Self> {
         Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{name}/status")).ok()?))
     }

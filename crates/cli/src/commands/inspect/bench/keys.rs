@@ -24,6 +24,8 @@ fn bench_key(number: u64) -> Bytes {
     format!("paxosd-bench/{number:03}").into()
 }
 
+/// Returns the request path and the encoded `message`: a gRPC frame for the gRPC API, and otherwise
+/// JSON.
 fn encode_for_api(
     api: Api,
     [json, grpc]: [&'static str; 2],

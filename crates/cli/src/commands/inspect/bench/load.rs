@@ -175,6 +175,7 @@ impl Drop for Connection {
 }
 
 impl Connection {
+    /// Connects to `endpoint`, with HTTP/2 for etcd's gRPC API and with HTTP/1.1 otherwise.
     async fn open(endpoint: &Endpoint, tls: &Tls, api: Api) -> Result<Self, RequestError> {
         const CANNOT_CONNECT_ERROR: RequestError = RequestError::Lost("cannot connect");
         let address = &endpoint.address;
@@ -206,6 +207,7 @@ impl Connection {
         }
     }
 
+    /// Sends `request`, and discards the body of the response. Fails if the status is an error.
     async fn send_and_drain_response(
         &mut self,
         request: Request<Full<Bytes>>,

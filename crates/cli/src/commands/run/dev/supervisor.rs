@@ -156,6 +156,7 @@ pub(super) async fn supervise_cluster(
 }
 
 impl Supervisor {
+    /// Starts the processes with these `names`, and prints how many nodes are starting.
     fn start_processes(&mut self, names: &[String]) -> Result<(), Failure> {
         let wanted = self.processes.iter().filter(|process| names.contains(&process.name));
         let wanted: Vec<Process> = wanted.cloned().collect();
@@ -176,6 +177,7 @@ impl Supervisor {
         })
     }
 
+    /// Starts `process` and records it in `children`. The error is a message for the user.
     fn spawn_child(&mut self, process: &Process) -> Result<Child, String> {
         let name = &process.name;
         let child =
@@ -335,6 +337,7 @@ impl Supervisor {
         Ok((child, process))
     }
 
+    /// Sends SIGKILL to the process of `name`, and replies once the process has exited.
     fn kill_process(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         let child = match self.expect_exit(name) {
             Ok(child) => child,
@@ -348,6 +351,8 @@ impl Supervisor {
         });
     }
 
+    /// Stops the process of `name` cleanly, and kills it if that takes longer than
+    /// `CLEAN_STOP_TIMEOUT`.
     fn stop_process(&mut self, name: &str, reply: oneshot::Sender<Reply>) {
         let child = match self.expect_exit(name) {
             Ok(child) => child,
@@ -399,6 +404,7 @@ impl Supervisor {
         Reply::done(format!("{name} (pid {}) goes on", child.pid))
     }
 
+    /// Adds the nodes of the process `name` to `paused_nodes`, or removes them. Sends no signal.
     fn record_paused_state(&self, name: &str, is_paused: bool) {
         let mut paused = self.paused_nodes.lock();
         for node in process::find_by_process_or_node_name(&self.processes, name)

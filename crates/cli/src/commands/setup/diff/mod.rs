@@ -65,6 +65,7 @@ pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
 }
 
 impl<'c> ConfigDiff<'c> {
+    /// Works out what each node must do if the configuration changes from `old` to `new`.
     fn between(old: &'c Config, new: &'c Config) -> Result<Self, ConfigErrors> {
         let mut diff = Self::default();
         for old_node in &old.nodes {

@@ -36,6 +36,7 @@ impl KubernetesObjects {
         Ok(Self(all))
     }
 
+    /// Returns the pod of each Deployment.
     pub(super) fn pods(&self) -> impl Iterator<Item = Pod<'_>> {
         self.of_kind("Deployment").map(|deployment| Pod {
             name: object_name(deployment),
@@ -43,6 +44,7 @@ impl KubernetesObjects {
         })
     }
 
+    /// Returns the pod of the Deployment `name`.
     pub(super) fn pod(&self, name: &str) -> Option<Pod<'_>> {
         self.pods().find(|pod| pod.name == name)
     }
@@ -83,6 +85,7 @@ impl KubernetesObjects {
         })
     }
 
+    /// Returns the objects whose Kubernetes `kind` is `wanted`.
     fn of_kind(&self, wanted: &'static str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |object| object_kind(object) == wanted)
     }

@@ -44,6 +44,7 @@ pub(super) fn print_rollout_records(running: &Path, wanted: &Path) -> Result<(),
 }
 
 impl RolloutRecords {
+    /// Builds the records for replacing the `running` objects with the `wanted` objects.
     fn between(running: &KubernetesObjects, wanted: &KubernetesObjects) -> Self {
         let mut records = Self::default();
         // If the deployed configuration file is invalid, the running nodes have ignored it. Fall

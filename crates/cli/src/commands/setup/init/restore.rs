@@ -114,6 +114,7 @@ fn copy_admin_dir_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
     Ok(copy)
 }
 
+/// Copies the files in the directory `from` into the directory `to`. Skips subdirectories.
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
