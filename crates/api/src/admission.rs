@@ -54,21 +54,22 @@ enum RevocationCheck {
     LocalCopy,
 }
 
-/// Checks that the caller may make this call, according to the newest access rules in `guards`.
-/// Logs and audits a refusal by those rules. Also normalizes the percent-encoding of the request's
-/// query.
+/// Checks that the caller may make this call, according to the newest access rules in
+/// `guard_receiver`. Logs and audits a refusal by those rules. Also normalizes the percent-encoding
+/// of the request's query.
 pub(super) async fn admit(
     shared: &Shared,
-    guards: &mut GuardReceiver,
+    guard_receiver: &mut GuardReceiver,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
-    let authorized = guards.borrow_and_update().authorize(needs, request);
+    let authorized = guard_receiver.borrow_and_update().authorize(needs, request);
     let mut admission = match authorized {
         Ok(admission) => admission,
         // The rare paths are boxed, so that they do not enlarge the future of every call.
         Err(denial) => {
-            Box::pin(retry_denied_with_newer_users(shared, guards, route, request, denial)).await?
+            Box::pin(retry_denied_with_newer_users(shared, guard_receiver, route, request, denial))
+                .await?
         }
     };
     canonicalize_and_check_options(shared, endpoint, &admission.caller, request)?;
@@ -81,7 +82,9 @@ pub(super) async fn admit(
         && !needs.is_open()
     {
         if shared.access.depends_on_users(&admission) && !check.skips_users_refresh(request) {
-            match Box::pin(refresh_users_and_authorize(shared, guards, route, request)).await {
+            match Box::pin(refresh_users_and_authorize(shared, guard_receiver, route, request))
+                .await
+            {
                 // Recovery from a lost quorum starts with a snapshot. So a node that is cut off
                 // from the leader still serves the snapshot, as a stale read. It authorizes the
                 // caller by its old copy of the user table.
@@ -152,7 +155,7 @@ impl RevocationCheck {
 /// may have lacked the caller, if the user or its login is new.
 async fn retry_denied_with_newer_users(
     shared: &Shared,
-    guards: &mut GuardReceiver,
+    guard_receiver: &mut GuardReceiver,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
     denial: Denial,
@@ -162,13 +165,13 @@ async fn retry_denied_with_newer_users(
         return Err(report_denial(shared, route, request, denial).await);
     }
     if !revocation_check_of(endpoint).skips_users_refresh(request) {
-        return refresh_users_and_authorize(shared, guards, route, request).await;
+        return refresh_users_and_authorize(shared, guard_receiver, route, request).await;
     }
     // The call must work without a quorum, so wait only briefly for the user table. A failed update
     // is an error only if this node has no copy of the table, or the copy lacks the caller's login.
     let confirmed =
         confirm_users(shared, guard.unknown_login(request), USERS_REFRESH_TIMEOUT).await;
-    let guard = guards.borrow_and_update().clone();
+    let guard = guard_receiver.borrow_and_update().clone();
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
         confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
     }
@@ -179,7 +182,7 @@ async fn retry_denied_with_newer_users(
 /// authorizes the call.
 async fn refresh_users_and_authorize(
     shared: &Shared,
-    guards: &mut GuardReceiver,
+    guard_receiver: &mut GuardReceiver,
     route: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
@@ -190,7 +193,7 @@ async fn refresh_users_and_authorize(
         && !demands_leader(Format::of(request.headers()), request.headers());
     let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
     confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
-    let guard = guards.borrow_and_update().clone();
+    let guard = guard_receiver.borrow_and_update().clone();
     authorize_or_report_denial(shared, &guard, route, request).await
 }
 

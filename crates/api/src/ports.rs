@@ -81,7 +81,7 @@ pub fn start(
         None,
         None,
     );
-    for ((listener, place), url, destination) in listeners.0 {
+    for ((listener, bind_address), url, destination) in listeners.0 {
         let port = match destination {
             ListenerTarget::Own(port) => port,
             ListenerTarget::Shared(PortAudience::Callers | PortAudience::Machines) => Port::Api,
@@ -104,8 +104,16 @@ pub fn start(
                     other_roles,
                 };
                 let is_machine = shared.config().sharing_machine(&shared.me.name).is_some();
-                let place = (is_machine && audience == PortAudience::Callers).then_some(place);
-                spawn_port_server(&shared, port, listener, place, Arc::new(machine_port), tracker);
+                let bind_address =
+                    (is_machine && audience == PortAudience::Callers).then_some(bind_address);
+                spawn_port_server(
+                    &shared,
+                    port,
+                    listener,
+                    bind_address,
+                    Arc::new(machine_port),
+                    tracker,
+                );
             }
         }
     }
@@ -115,14 +123,14 @@ pub fn start(
     Ok(())
 }
 
-/// Spawns the server for one listener. `place` is the address at which to reopen the listener. It
-/// is `Some` only for the port on which a machine serves applications. That port's server restarts
-/// whenever the machine starts or stops refusing callers.
+/// Spawns the server for one listener. `bind_address` is the address at which to reopen the
+/// listener. It is `Some` only for the port on which a machine serves applications. That port's
+/// server restarts whenever the machine starts or stops refusing callers.
 fn spawn_port_server(
     shared: &Arc<Shared>,
     port: Port,
     listener: Listener,
-    place: Option<BindAddress>,
+    bind_address: Option<BindAddress>,
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
@@ -143,9 +151,10 @@ fn spawn_port_server(
         let served = serve_fairly(listener, limits.clone(), service.clone(), slots, shutdown);
         tasks.spawn(served.in_current_span());
     };
-    let Some(place) = place else { return serve(listener, closing) };
+    let Some(bind_address) = bind_address else { return serve(listener, closing) };
     let shared = shared.clone();
-    let run = async move { release::run_callers_port(&shared, listener, place, serve).await };
+    let run =
+        async move { release::run_callers_port(&shared, listener, bind_address, serve).await };
     tracker.spawn(closing.run_until_cancelled_owned(run).in_current_span());
 }
 
@@ -203,7 +212,7 @@ impl Service for PortService {
             request.extensions_mut().insert(ListedWebsite);
         }
         let is_resumed_watch = event_source::is_resumed_watch(&request);
-        let mut guards = self.shared.access.guards();
+        let mut guard_receiver = self.shared.access.guards();
         let (route, (result, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
                 let shared = &self.shared;
@@ -227,7 +236,13 @@ impl Service for PortService {
                 let param =
                     ["id", "index", "client", "file"].iter().find_map(|name| found.param(name));
                 let served = self
-                    .authorize_and_handle(route, &uri, param.unwrap_or(""), &mut guards, request)
+                    .authorize_and_handle(
+                        route,
+                        &uri,
+                        param.unwrap_or(""),
+                        &mut guard_receiver,
+                        request,
+                    )
                     .await;
                 (route.endpoint.label(), served)
             }
@@ -243,7 +258,7 @@ impl Service for PortService {
         if let Some(admission) = admitted {
             revocation::end_stream_when_revoked(
                 &mut response,
-                guards,
+                guard_receiver,
                 admission,
                 &self.shared.tracker,
             );
@@ -275,7 +290,7 @@ impl PortService {
         route: RouteTarget,
         uri: &Uri,
         param: &str,
-        guards: &mut watch::Receiver<Arc<Guard>>,
+        guard_receiver: &mut watch::Receiver<Arc<Guard>>,
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
         let RouteTarget { needs, endpoint } = route;
@@ -288,7 +303,7 @@ impl PortService {
         if is_etcd {
             etcd::normalize_token(request.headers_mut());
         }
-        let admission = match admit(&self.shared, guards, route, &mut request).await {
+        let admission = match admit(&self.shared, guard_receiver, route, &mut request).await {
             Ok(admission) => admission,
             Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
                 let refusal = self.services.etcd().refuse_range(request.headers(), &denial);
@@ -320,7 +335,7 @@ impl PortService {
         let result = tokio::select! {
             biased;
             result = Origin::within(Some(audited.origin.clone()), call) => result,
-            () = revocation::until_revoked_call_must_abort(guards, &admission) => {
+            () = revocation::until_revoked_call_must_abort(guard_receiver, &admission) => {
                 format
                     .map(etcd::revoked_caller_response)
                     .ok_or_else(|| revocation::revoked_call_error(&audited.origin.method))

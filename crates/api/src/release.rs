@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) async fn run_callers_port(
     shared: &Shared,
     listener: Listener,
-    place: BindAddress,
+    bind_address: BindAddress,
     serve: impl Fn(Listener, CancellationToken),
 ) {
     let mut open = Some(listener);
@@ -46,7 +46,7 @@ pub(super) async fn run_callers_port(
         } else {
             let listener = match open.take() {
                 Some(listener) => listener,
-                None => reopen_with_retries(&place).await,
+                None => reopen_with_retries(&bind_address).await,
             };
             open = listener.try_clone().ok();
             serve(listener, stop_server.clone());
@@ -56,10 +56,10 @@ pub(super) async fn run_callers_port(
     }
 }
 
-/// Opens the listener at `place`, and retries until that succeeds.
-async fn reopen_with_retries(place: &BindAddress) -> Listener {
+/// Opens the listener at `bind_address`, and retries until that succeeds.
+async fn reopen_with_retries(bind_address: &BindAddress) -> Listener {
     loop {
-        match place.open().await {
+        match bind_address.open().await {
             Ok(listener) => return listener,
             Err(error) => warn!("cannot open the port for callers again: {error:#}"),
         }

@@ -24,20 +24,20 @@ const TIME_TO_FINISH_AFTER_REVOCATION: Duration = Duration::from_secs(1);
 /// The error text for a call or stream that ends because its caller was revoked.
 pub(super) const REVOKED_ERROR_TEXT: &str = "the permissions of the caller have changed";
 
-/// Completes when the access rules in `guards` change so that they no longer allow `admission`.
-/// Only future changes are checked, so `admission` must already have been checked against the last
-/// value that `guards` has seen.
-async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
+/// Completes when the access rules in `guard_receiver` change so that they no longer allow
+/// `admission`. Only future changes are checked, so `admission` must already have been checked
+/// against the last value that `guard_receiver` has seen.
+async fn until_revoked(guard_receiver: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;
     }
-    while guards.changed().await.is_ok() {
-        let guard = guards.borrow().clone();
+    while guard_receiver.changed().await.is_ok() {
+        let guard = guard_receiver.borrow().clone();
         if !guard.still_allows(admission) {
             // Mark the new access rules as unseen again, so that the next call of this function
             // also notices the revocation. That call happens if the handler still responds with a
             // stream, which must end too.
-            guards.mark_changed();
+            guard_receiver.mark_changed();
             return;
         }
     }
@@ -47,10 +47,10 @@ async fn until_revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Adm
 /// Completes [`TIME_TO_FINISH_AFTER_REVOCATION`] after `admission` was revoked. A call that is
 /// still running then must be aborted.
 pub(super) async fn until_revoked_call_must_abort(
-    guards: &mut watch::Receiver<Arc<Guard>>,
+    guard_receiver: &mut watch::Receiver<Arc<Guard>>,
     admission: &Admission,
 ) {
-    until_revoked(guards, admission).await;
+    until_revoked(guard_receiver, admission).await;
     // Boxed, so that the timer does not enlarge the future of every call.
     Box::pin(sleep(TIME_TO_FINISH_AFTER_REVOCATION)).await;
 }
@@ -67,7 +67,7 @@ pub(super) fn revoked_call_error(method: &Method) -> Problem {
 /// If `response` is a stream, ends it when `admission` is no longer valid.
 pub(super) fn end_stream_when_revoked(
     response: &mut Response<Body>,
-    mut guards: watch::Receiver<Arc<Guard>>,
+    mut guard_receiver: watch::Receiver<Arc<Guard>>,
     admission: Admission,
     tracker: &TaskTracker,
 ) {
@@ -77,7 +77,7 @@ pub(super) fn end_stream_when_revoked(
     let is_grpc = grpc::is_declared(response.headers());
     let (interrupter, disconnected) = response.body_mut().interrupter();
     tracker.spawn(disconnected.run_until_cancelled_owned(async move {
-        until_revoked(&mut guards, &admission).await;
+        until_revoked(&mut guard_receiver, &admission).await;
         interrupter.end(if is_grpc {
             Ok(grpc::failure(Code::Unavailable.number(), REVOKED_ERROR_TEXT))
         } else {

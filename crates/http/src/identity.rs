@@ -33,14 +33,14 @@ use super::server::Service;
 use super::tls::{Secured, Tls};
 
 /// The header with the cluster's name. HTTP calls and link handshakes both send it.
-pub(super) const CLUSTER: HeaderName = HeaderName::from_static("paxos-cluster");
+pub(super) const CLUSTER_NAME_HEADER: HeaderName = HeaderName::from_static("paxos-cluster");
 
 /// The header with the digest of the cluster's first epoch.
 const EPOCH_HEADER: HeaderName = HeaderName::from_static("paxos-epoch");
 
 /// The headers that identify a cluster. They are meant for the direct caller, so a proxied response
 /// omits them.
-pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER, EPOCH_HEADER];
+pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER_NAME_HEADER, EPOCH_HEADER];
 
 /// The length at which error messages truncate the name of another cluster, in characters. No valid
 /// name is longer.
@@ -189,12 +189,12 @@ impl ClusterId {
     pub fn write(&self, headers: &mut HeaderMap) {
         self.write_cluster_headers(headers);
         if let Some(duplicates) = &self.duplicate_detector {
-            duplicates.write(headers);
+            duplicates.write_process_headers(headers);
         }
     }
 
     fn write_cluster_headers(&self, headers: &mut HeaderMap) {
-        headers.insert(CLUSTER, self.name.clone());
+        headers.insert(CLUSTER_NAME_HEADER, self.name.clone());
         match self.epoch() {
             Some(epoch) => headers.insert(EPOCH_HEADER, epoch),
             None => headers.remove(EPOCH_HEADER),
@@ -206,7 +206,7 @@ impl ClusterId {
     /// # Errors
     /// When the response comes from another cluster.
     pub(super) fn check_response(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
-        let Some(found) = headers.get(CLUSTER) else { return Ok(()) };
+        let Some(found) = headers.get(CLUSTER_NAME_HEADER) else { return Ok(()) };
         check_same_cluster((found, headers.get(EPOCH_HEADER)), (&self.name, self.epoch().as_ref()))
     }
 
@@ -226,7 +226,7 @@ impl ClusterId {
 
     /// On the called node, checks the cluster that a request names, if it names one.
     fn check_request_cluster(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
-        let Some(wanted) = headers.get(CLUSTER) else { return Ok(()) };
+        let Some(wanted) = headers.get(CLUSTER_NAME_HEADER) else { return Ok(()) };
         check_same_cluster((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH_HEADER)))
     }
 
@@ -241,7 +241,7 @@ impl ClusterId {
 
 /// Returns whether the headers of a request or response name a cluster.
 pub(super) fn has_cluster_header(headers: &HeaderMap) -> bool {
-    headers.contains_key(CLUSTER)
+    headers.contains_key(CLUSTER_NAME_HEADER)
 }
 
 /// Returns the epoch in the headers of a response. A node sends its epoch only if the request named

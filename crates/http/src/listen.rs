@@ -90,7 +90,7 @@ pub async fn bind(address: &Address) -> Result<TcpListener, BindError> {
         .map_err(|source| BindError::Resolve { address: address.clone(), source })?;
     let mut last_error = BindError::NotThisMachine { address: address.clone() };
     for socket_address in found {
-        last_error = match listen(socket_address) {
+        last_error = match open_listener(socket_address) {
             Ok(listener) => return Ok(listener),
             Err(error) if is_address_unavailable(&error) => continue,
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -109,7 +109,7 @@ fn is_address_unavailable(error: &io::Error) -> bool {
         || Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT)
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+fn open_listener(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // A restarted node gets its port back even while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::address::Address;
 
 /// Maps a node's address to the shared port on its host, and the path prefix of the node there.
-type LookUp = dyn Fn(&Address) -> Option<(u16, &'static str)> + Send + Sync;
+type SharedPortLookup = dyn Fn(&Address) -> Option<(u16, &'static str)> + Send + Sync;
 
 /// Finds the port and path at which a node is called. By default, each node is called at its own
 /// address.
 #[derive(Clone, Default)]
-pub struct SharedPorts(Option<Arc<LookUp>>);
+pub struct SharedPorts(Option<Arc<SharedPortLookup>>);
 
 impl SharedPorts {
     /// Creates a mapping from `look_up`, which returns the port and the path prefix of a node that

@@ -51,11 +51,11 @@ impl Event {
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = String::with_capacity(self.data.len() + 64);
-        self.write(&mut text);
+        self.append_to(&mut text);
         text
     }
 
-    fn write(&self, to: &mut String) {
+    fn append_to(&self, to: &mut String) {
         let written = (|| -> fmt::Result {
             if let Some(id) = self.id {
                 writeln!(to, "id: {id}")?;
@@ -207,7 +207,7 @@ impl EventStream {
         let mut text = String::new();
         while text.len() < CHUNK_BYTES {
             match self.events.poll_recv(cx) {
-                Poll::Ready(Some(event)) => event.write(&mut text),
+                Poll::Ready(Some(event)) => event.append_to(&mut text),
                 Poll::Ready(None) if text.is_empty() => return Poll::Ready(None),
                 Poll::Ready(None) => break,
                 Poll::Pending if !text.is_empty() => break,
@@ -305,7 +305,7 @@ mod tests {
     fn events_are_parsed_regardless_of_chunk_boundaries() {
         let mut text = ": still here\n\n".to_owned();
         for data in ["{\"größer\":1}", "two\nlines", ""] {
-            event(7, data).write(&mut text);
+            event(7, data).append_to(&mut text);
         }
         for size in [1, 3, 1000] {
             let mut reader = Reader::default();

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-use super::http2::HTTP2;
+use super::http2::ALPN_HTTP2;
 use super::tls::{Certificate, Secured};
 
 /// A TCP connection, with TLS or without.
@@ -54,7 +54,7 @@ impl Stream {
     #[must_use]
     pub(super) fn is_http2(&self) -> bool {
         let Self::Tls(tls) = self else { return false };
-        tls.get_ref().1.alpn_protocol() == Some(HTTP2)
+        tls.get_ref().1.alpn_protocol() == Some(ALPN_HTTP2)
     }
 
     /// Returns the peer's TLS details, or `None` if the connection is not encrypted.

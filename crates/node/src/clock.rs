@@ -120,17 +120,17 @@ impl Jumps {
 /// Formats milliseconds since 1970 as RFC 3339, in UTC.
 #[must_use]
 pub fn rfc3339(unix_ms: u64) -> String {
-    utc(unix_ms).to_rfc3339_opts(SecondsFormat::Millis, true)
+    utc_from_unix_ms(unix_ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// Formats milliseconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC, the format of fields such as
 /// `learned_at`.
 #[must_use]
 pub fn date_time(unix_ms: u64) -> String {
-    utc(unix_ms).naive_utc().trunc_subsecs(0).to_string()
+    utc_from_unix_ms(unix_ms).naive_utc().trunc_subsecs(0).to_string()
 }
 
-fn utc(unix_ms: u64) -> DateTime<Utc> {
+fn utc_from_unix_ms(unix_ms: u64) -> DateTime<Utc> {
     let time = i64::try_from(unix_ms).ok().and_then(DateTime::from_timestamp_millis);
     time.unwrap_or(DateTime::<Utc>::MAX_UTC)
 }

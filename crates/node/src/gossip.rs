@@ -192,7 +192,7 @@ pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
     let gossip = prepared.gossip.with_neighbours(neighbours.others(me));
     let task = Task {
         shared: shared.clone(),
-        state: Prepared { gossip, ..prepared },
+        service: Prepared { gossip, ..prepared },
         pending_effects: Vec::new(),
         pending_replies: BTreeMap::new(),
         foreign_nodes: BTreeMap::new(),
@@ -264,7 +264,7 @@ struct Task {
     /// The state that all tasks of this node share.
     shared: Arc<Shared>,
     /// The gossip state machine and its channels.
-    state: Prepared,
+    service: Prepared,
     /// The effects that the gossip state machine has produced, and that are not carried out yet.
     pending_effects: Vec<Effect>,
     /// The peers' requests that wait for an `Effect::Reply`.
@@ -294,11 +294,11 @@ impl Task {
         self.publish_peers();
         loop {
             let clock = self.shared.clock;
-            let deadline = self.state.gossip.deadline().unwrap_or_default();
+            let deadline = self.service.gossip.deadline().unwrap_or_default();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(call) = self.state.inbox.recv() => self.on_call(call, &mut next_ticket),
+                Some(call) = self.service.inbox.recv() => self.on_call(call, &mut next_ticket),
                 Ok(()) = epoch.changed() => self.publish_epoch(),
                 Ok(()) = config.changed() => {
                     let config = config.borrow_and_update().clone();
@@ -308,11 +308,11 @@ impl Task {
                     let seen = *leader.borrow_and_update();
                     if let Some(seen) = seen {
                         let input = Input::LeaderSeen(leader_hint(seen.ballot));
-                        self.state.gossip.step(clock.now(), input, &mut self.pending_effects);
+                        self.service.gossip.step(clock.now(), input, &mut self.pending_effects);
                     }
                 }
                 () = tokio::time::sleep_until(clock.to_tokio(deadline)) => {
-                    self.state.gossip.tick(clock.now(), &mut self.pending_effects);
+                    self.service.gossip.tick(clock.now(), &mut self.pending_effects);
                     self.duplicates.log_new_duplicates();
                 }
             }
@@ -333,25 +333,25 @@ impl Task {
                 let ticket = Ticket(*next_ticket);
                 self.pending_replies.insert(ticket, reply);
                 let input = Input::Asked { ticket, message };
-                self.state.gossip.step(now, input, &mut self.pending_effects);
+                self.service.gossip.step(now, input, &mut self.pending_effects);
             }
             Call::Ended(to, Some(reply)) => {
                 self.foreign_nodes.remove(&to);
                 let input = Input::Answered { to, reply };
-                self.state.gossip.step(now, input, &mut self.pending_effects);
+                self.service.gossip.step(now, input, &mut self.pending_effects);
             }
             Call::Ended(to, None) => {
-                self.state.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
+                self.service.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
             }
             Call::Stranger(to, other) => {
                 self.on_foreign_node(&to, other);
                 self.detect_new_cluster();
-                self.state.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
+                self.service.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
             }
-            Call::View(reply) => super::send_reply(reply, self.state.gossip.view(now)),
+            Call::View(reply) => super::send_reply(reply, self.service.gossip.view(now)),
             Call::Publish(facts) => {
                 for (key, value) in facts {
-                    if let Err(error) = self.state.gossip.publish(key, &value) {
+                    if let Err(error) = self.service.gossip.publish(key, &value) {
                         debug!(%error, "not published");
                     }
                 }
@@ -364,8 +364,8 @@ impl Task {
         let Ok(seeds) = seeds(config) else { return };
         let now = self.shared.clock.now();
         let settings = settings_of(config);
-        self.state.gossip.set_closed(!config.machines.is_empty());
-        self.state.gossip.reconfigure(now, settings, &seeds, &mut self.pending_effects);
+        self.service.gossip.set_closed(!config.machines.is_empty());
+        self.service.gossip.reconfigure(now, settings, &seeds, &mut self.pending_effects);
         self.remember_names(config);
         self.publish_peers();
     }
@@ -375,14 +375,14 @@ impl Task {
     fn publish_epoch(&mut self) {
         let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
         if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
-            self.state.gossip.set_epoch(epoch);
+            self.service.gossip.set_epoch(epoch);
         }
     }
 
     /// Remembers the node names in gossip and in `config`, so that a node can still be named after
     /// it has disappeared from both.
     fn remember_names(&self, config: &Config) {
-        let view = self.state.gossip.view(self.shared.clock.now());
+        let view = self.service.gossip.view(self.shared.clock.now());
         let listed = config.nodes.iter().map(|node| (node.id, node.name.as_str()));
         let names = view.published(names::NAME_GOSSIP_KEY).into_iter().chain(listed);
         self.shared.ring.set_names(self.shared.names.remember(names));
@@ -391,9 +391,9 @@ impl Task {
     /// Publishes any change of the admitted nodes, and carries out the effects in
     /// `self.pending_effects`.
     fn perform_effects(&mut self) {
-        let admitted = self.state.gossip.admitted();
-        if *self.state.admitted.borrow() != admitted {
-            self.state.admitted.send_replace(admitted);
+        let admitted = self.service.gossip.admitted();
+        if *self.service.admitted.borrow() != admitted {
+            self.service.admitted.send_replace(admitted);
         }
         if self.pending_effects.iter().any(|effect| matches!(effect, Effect::Changed(_))) {
             self.remember_names(&self.shared.config());
@@ -447,14 +447,15 @@ impl Task {
     /// Returns `None` if that node has a different epoch. It is then called over HTTP, which
     /// detects and reports the mismatch.
     fn neighbour_at(&self, address: &Address) -> Option<&GossipHandle> {
-        let (member, _) = self.state.gossip.members().find(|(node, _)| node.address == *address)?;
+        let (member, _) =
+            self.service.gossip.members().find(|(node, _)| node.address == *address)?;
         self.shared.neighbours.gossip(member.id, &self.shared.cluster)
     }
 
     /// Runs `exchange` in its own task, and sends the resulting call to the gossip task's inbox.
     fn spawn_exchange(&self, exchange: impl Future<Output = Call> + Send + 'static) {
         let stop = self.shared.stop.clone();
-        let sender = self.state.inbox_sender.clone();
+        let sender = self.service.inbox_sender.clone();
         self.shared.tracker.spawn(async move {
             let Some(call) = stop.run_until_cancelled(exchange).await else { return };
             if sender.send(call).await.is_err() {
@@ -591,8 +592,8 @@ impl Task {
 
     /// Passes the current set of peers to the links, the roles and the metrics.
     fn publish_peers(&self) {
-        let directory = directory_of(&self.state.gossip);
-        let known = self.state.directory.borrow().clone();
+        let directory = directory_of(&self.service.gossip);
+        let known = self.service.directory.borrow().clone();
         let is_remote = |peer: &&Peer| !self.shared.neighbours.has(peer.id);
         for peer in directory.0.values().filter(is_remote) {
             self.shared.links.set_address(peer.id, peer.address.clone());
@@ -601,9 +602,9 @@ impl Task {
             self.shared.links.remove(*gone);
         }
         if known != directory {
-            self.state.directory.send_replace(directory);
+            self.service.directory.send_replace(directory);
         }
-        let members = || self.state.gossip.members();
+        let members = || self.service.gossip.members();
         let alive = members().filter(|(_, state)| *state == State::Alive).count();
         self.shared.metrics.members(alive, members().count());
         let config = self.shared.config();

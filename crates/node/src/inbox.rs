@@ -86,7 +86,7 @@ pub struct Inboxes {
     /// The node's shared state. It holds the relay, which forwards messages around a broken link to
     /// the leader, and sees each message before the roles do. The reference is weak because the
     /// node owns these inboxes.
-    node: Weak<Shared>,
+    shared: Weak<Shared>,
     /// The inbox of the acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
     /// The inbox of the acceptor's pre-vote responder, the task that replies to heartbeats and to
@@ -106,7 +106,7 @@ impl Inboxes {
     pub fn of(role: Role) -> Self {
         Self {
             budget: Budgets::of_process().inbox(role),
-            node: Weak::new(),
+            shared: Weak::new(),
             acceptor: None,
             witness: None,
             proposer: None,
@@ -117,7 +117,7 @@ impl Inboxes {
 
     /// An empty set of inboxes for this node.
     pub(super) fn of_node(shared: &Arc<Shared>) -> Self {
-        Self { node: Arc::downgrade(shared), ..Self::of(shared.me.role) }
+        Self { shared: Arc::downgrade(shared), ..Self::of(shared.me.role) }
     }
 
     /// Shows `envelope` to the relay, which forwards messages around a broken link to the leader.
@@ -127,7 +127,7 @@ impl Inboxes {
         if !RelayRouter::concerns(&envelope.message) {
             return Some(envelope);
         }
-        self.node
+        self.shared
             .upgrade()?
             .peers
             .with_relay_state(|detours, now, out| detours.receive(now, envelope, out))
@@ -162,25 +162,25 @@ impl Inboxes {
     /// Reports that the link to `node` has come up or gone down. Every role is notified, and so is
     /// the relay, which routes messages around broken links.
     pub async fn link(&self, node: NodeId, is_up: bool) {
-        fn input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
+        fn link_input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
             if is_up { Input::LinkUp(node) } else { Input::LinkDown(node) }
         }
-        if let Some(shared) = self.node.upgrade() {
+        if let Some(shared) = self.shared.upgrade() {
             shared
                 .peers
                 .with_relay_state(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
         if let Some(inbox) = &self.witness {
-            send_to_role(inbox, input(node, is_up)).await;
+            send_to_role(inbox, link_input(node, is_up)).await;
         }
         if let Some(inbox) = &self.proposer {
-            send_to_role(inbox, input(node, is_up)).await;
+            send_to_role(inbox, link_input(node, is_up)).await;
         }
         if let Some(inbox) = &self.learner {
-            send_to_role(inbox, input(node, is_up)).await;
+            send_to_role(inbox, link_input(node, is_up)).await;
         }
         if let Some(inbox) = &self.gateway {
-            send_to_role(inbox, input(node, is_up)).await;
+            send_to_role(inbox, link_input(node, is_up)).await;
         }
     }
 }
@@ -226,8 +226,8 @@ impl Deliver for Inboxes {
         _link: LinkId,
         frames: Vec<Parts>,
     ) -> Result<(), BadFrame> {
-        if let Some(node) = self.node.upgrade()
-            && let Some(traffic) = node.neighbours.traffic.get()
+        if let Some(shared) = self.shared.upgrade()
+            && let Some(traffic) = shared.neighbours.traffic.get()
         {
             let bytes: usize = frames.iter().map(Parts::bytes).sum();
             traffic.count(from, |counts| counts.received_bytes += bytes);

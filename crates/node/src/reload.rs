@@ -63,7 +63,7 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     let (refusal, refusals) = watch::channel(None);
     let origin = reloads.origin.clone();
     let me = shared.me.clone();
-    let config = shared.settings.subscribe();
+    let config = shared.current_config.subscribe();
     let serving = async move {
         if let Err(error) = last_good::serve(origin.path(), me, config, refusals).await {
             warn!(%error, "local commands will fail if the configuration file becomes invalid");
@@ -253,7 +253,7 @@ impl ConfigWatcher {
         }
         shared.ring.resize(config.events.ring, config.events.slots_per_s_max);
         // This notifies every task that depends on the configuration.
-        shared.settings.send_replace(Arc::new(config));
+        shared.current_config.send_replace(Arc::new(config));
         if let Some(conflict) = conflict {
             let why = join_errors(&conflict);
             let text = "the settings that could change now conflict with those that wait";

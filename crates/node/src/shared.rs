@@ -48,7 +48,7 @@ const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Shared {
     /// The current configuration. When the configuration file changes, this is replaced as a whole.
-    pub(super) settings: watch::Sender<Arc<Config>>,
+    pub(super) current_config: watch::Sender<Arc<Config>>,
     /// The configuration of this node.
     pub me: NodeConfig,
     /// The nodes that run in this process, and the resources that they share.
@@ -139,13 +139,13 @@ impl Shared {
     /// Returns the current configuration. It can change at any time, so do not keep the result.
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
-        self.settings.borrow().clone()
+        self.current_config.borrow().clone()
     }
 
     /// Returns the default timeout of a caller's request: the setting `client.timeout_ms`.
     #[must_use]
     pub fn client_timeout(&self) -> Duration {
-        Duration::from_millis(self.settings.borrow().client.timeout_ms)
+        Duration::from_millis(self.current_config.borrow().client.timeout_ms)
     }
 
     /// Returns the display name of `node`.
@@ -187,7 +187,7 @@ impl Shared {
     /// the configuration may have changed since the caller read it.
     #[must_use]
     pub(super) fn config_changes(&self) -> watch::Receiver<Arc<Config>> {
-        let mut changes = self.settings.subscribe();
+        let mut changes = self.current_config.subscribe();
         changes.mark_changed();
         changes
     }

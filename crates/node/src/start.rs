@@ -101,11 +101,12 @@ impl PreparedNode {
             gossip::prepare(&config, &me, clock, rng.next_u64(), gossip_seed)?;
         let access = Access::new(access::read(&config, Some(&me)).map_err(anyhow::Error::msg)?);
         let config = Arc::new(config);
-        let settings = watch::Sender::new(config.clone());
+        let current_config = watch::Sender::new(config.clone());
         let known_names = KnownNames::default();
-        let names = node_name_lookup(known_names.clone(), settings.subscribe(), directory.clone());
-        let shared_ports = shared_port_lookup(settings.subscribe(), me.host.clone());
-        let listed = listed_node_lookup(settings.subscribe()).through(shared_ports.clone());
+        let names =
+            node_name_lookup(known_names.clone(), current_config.subscribe(), directory.clone());
+        let shared_ports = shared_port_lookup(current_config.subscribe(), me.host.clone());
+        let listed = listed_node_lookup(current_config.subscribe()).through(shared_ports.clone());
         let listed = listed.admitting(prepared.admitted());
         let number = config.machine_of(&me.name).map(MachineConfig::number);
         let listed = listed.on_machine(number, member_table.subscribe());
@@ -136,13 +137,13 @@ impl PreparedNode {
             peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory)
                 .with_relay(Relay::new(&me, &config, clock)),
             links,
-            http: http_client(settings.subscribe(), me.clone(), &access)
+            http: http_client(current_config.subscribe(), me.clone(), &access)
                 .showing(access.bearer())
                 .through(shared_ports)
                 .strictly_within(cluster.clone()),
             access,
             cluster,
-            settings,
+            current_config,
             me,
             neighbours,
             clock,

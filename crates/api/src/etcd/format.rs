@@ -199,7 +199,7 @@ pub(super) struct ResponseStream {
     /// Whether the messages are encoded as JSON or as gRPC.
     format: Format,
     /// The state of the response, which all clones share. `None` once `end` has been called.
-    sender: Arc<Mutex<Option<OpenResponse>>>,
+    open_response: Arc<Mutex<Option<OpenResponse>>>,
 }
 
 /// The state of a streamed response that has not ended.
@@ -226,7 +226,7 @@ impl ResponseStream {
         (
             Self {
                 format,
-                sender: Arc::new(Mutex::new(Some(OpenResponse {
+                open_response: Arc::new(Mutex::new(Some(OpenResponse {
                     sender,
                     ends_with_newline: true,
                     call_metrics: counted,
@@ -262,9 +262,8 @@ impl ResponseStream {
 
     /// Sends bytes that are already encoded in the format of this response.
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
-        let mut open = self.sender.lock().await;
-        let Some(OpenResponse { sender, ends_with_newline: has_ended_line, .. }) = &mut *open
-        else {
+        let mut open = self.open_response.lock().await;
+        let Some(OpenResponse { sender, ends_with_newline, .. }) = &mut *open else {
             return;
         };
         if self.format == Format::Grpc {
@@ -272,16 +271,13 @@ impl ResponseStream {
         }
         let ends_line = bytes.ends_with(b"\n");
         drop(sender.send_data(bytes).await);
-        *has_ended_line = ends_line;
+        *ends_with_newline = ends_line;
     }
 
     /// Ends the response, with the error in `result` if there is one.
     pub(super) async fn end(self, result: Result<(), Error>) {
-        let Some(OpenResponse {
-            mut sender,
-            ends_with_newline: has_ended_line,
-            call_metrics: counted,
-        }) = self.sender.lock().await.take()
+        let Some(OpenResponse { mut sender, ends_with_newline, call_metrics: counted }) =
+            self.open_response.lock().await.take()
         else {
             return;
         };
@@ -289,7 +285,7 @@ impl ResponseStream {
         // A failure to send means that the caller has disconnected, which needs no handling.
         drop(match (self.format, result) {
             (Format::Json, Ok(())) => Ok(()),
-            (Format::Json, Err(error)) if !has_ended_line => {
+            (Format::Json, Err(error)) if !ends_with_newline => {
                 return sender.abort(BodyError::Abandoned(error.text.to_string()));
             }
             (Format::Json, Err(error)) => sender.send_data(json_line(&json_error(&error))).await,

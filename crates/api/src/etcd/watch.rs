@@ -293,10 +293,13 @@ impl WatchCall {
         let response = match notice {
             Notice::Created(id, now) => {
                 self.pending_creates.pop_front();
-                WatchResponse { created: true, ..self.empty_response(self.watch_of(id).id, now) }
+                WatchResponse {
+                    created: true,
+                    ..self.empty_response(self.find_open_watch(id).id, now)
+                }
             }
             Notice::Events(id, events) => {
-                let OpenWatch { id, allows_fragments } = self.watch_of(id);
+                let OpenWatch { id, allows_fragments } = self.find_open_watch(id);
                 // Clients resume after the header's revision, so it must not be ahead of the
                 // events.
                 let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
@@ -304,7 +307,7 @@ impl WatchCall {
                 return Ok(());
             }
             Notice::Piece(id, Piece::Begin { revision, encoded_len }) => {
-                let OpenWatch { id, allows_fragments } = self.watch_of(id);
+                let OpenWatch { id, allows_fragments } = self.find_open_watch(id);
                 if let Some(chunks) = &mut self.line_chunker {
                     chunks.announce_revision(encoded_len);
                 }
@@ -318,7 +321,7 @@ impl WatchCall {
                 self.writer.piece(piece);
                 return Ok(());
             }
-            Notice::Quiet(id, through) => self.empty_response(self.watch_of(id).id, through),
+            Notice::Quiet(id, through) => self.empty_response(self.find_open_watch(id).id, through),
             Notice::Progress(through) => self.empty_response(NO_WATCH_ID, through),
             Notice::Canceled(id, now) => self.remove_watch(id, now),
             Notice::Compacted { id, revision, oldest } => {
@@ -342,7 +345,7 @@ impl WatchCall {
         }
     }
 
-    fn watch_of(&self, watch: WatchId) -> OpenWatch {
+    fn find_open_watch(&self, watch: WatchId) -> OpenWatch {
         *self
             .watches_by_number
             .get(&watch.number)
@@ -351,7 +354,7 @@ impl WatchCall {
 
     /// Removes a watch, and returns its last response.
     fn remove_watch(&mut self, watch: WatchId, now: Revision) -> WatchResponse {
-        let id = self.watch_of(watch).id;
+        let id = self.find_open_watch(watch).id;
         self.watches_by_number.remove(&watch.number);
         self.numbers_by_watch_id.remove(&id);
         WatchResponse { canceled: true, ..self.empty_response(id, now) }

@@ -17,7 +17,7 @@ use super::json::change_json;
 #[derive(Debug, Default)]
 pub(super) struct SseEventBuffer {
     /// The text that was written since the last `take`.
-    out: Vec<u8>,
+    text: Vec<u8>,
     /// Whether the current revision already has a change, so that the next change needs a comma.
     needs_comma: bool,
     /// The large value that is being written in pieces, if any.
@@ -36,7 +36,7 @@ struct PartialValue {
 impl SseEventBuffer {
     /// Removes and returns the text that was written so far.
     pub(super) fn take(&mut self) -> Bytes {
-        mem::take(&mut self.out).into()
+        mem::take(&mut self.text).into()
     }
 
     /// Writes a `progress` event, which says that all changes through `revision` were sent. A
@@ -71,7 +71,7 @@ impl SseEventBuffer {
                 self.write_change(&event, false);
                 // Reopen the JSON object by removing its `}`, so that the value can be appended.
                 // The value's bytes arrive in later `Piece::Value`s.
-                self.out.pop();
+                self.text.pop();
                 self.write_text(if is_text { ",\"value\":\"" } else { ",\"value_base64\":\"" });
                 let base64 = (!is_text).then(Base64Writer::default);
                 self.partial_value =
@@ -86,7 +86,7 @@ impl SseEventBuffer {
         if mem::replace(&mut self.needs_comma, true) {
             self.write_text(",");
         }
-        let written = serde_json::to_writer(&mut self.out, &change_json(&event.entry, with_value));
+        let written = serde_json::to_writer(&mut self.text, &change_json(&event.entry, with_value));
         written.expect("changes are plain structures");
     }
 
@@ -95,8 +95,8 @@ impl SseEventBuffer {
     fn write_value_bytes(&mut self, bytes: &[u8]) {
         let Some(mut value) = self.partial_value.take() else { return };
         match &mut value.base64_encoder {
-            Some(base64) => base64.write(bytes, &mut self.out),
-            None => write_json_escaped(bytes, &mut self.out),
+            Some(base64) => base64.write(bytes, &mut self.text),
+            None => write_json_escaped(bytes, &mut self.text),
         }
         let written = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         value.bytes_left = value.bytes_left.saturating_sub(written);
@@ -105,13 +105,13 @@ impl SseEventBuffer {
             return;
         }
         if let Some(base64) = value.base64_encoder {
-            base64.finish(&mut self.out);
+            base64.finish(&mut self.text);
         }
         self.write_text("\"}");
     }
 
     fn write_text(&mut self, text: &str) {
-        self.out.extend_from_slice(text.as_bytes());
+        self.text.extend_from_slice(text.as_bytes());
     }
 }
 

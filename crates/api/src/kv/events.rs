@@ -28,7 +28,7 @@ const QUEUED_CHUNKS_MAX: usize = 1;
 const EXPECTED_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
-const PROGRESS_MS_RANGE: (u64, u64) = (250, 15_000);
+const PROGRESS_INTERVAL_MS_RANGE: (u64, u64) = (250, 15_000);
 
 impl KvService {
     /// Handles `GET /watch/keys`: streams the changes of one key, of a prefix, or of all keys.
@@ -43,7 +43,8 @@ impl KvService {
         let from = first_event_id(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;
         let progress_ms = millis_option(query, "progress_ms")?;
-        let progress_ms = progress_ms.map(|ms| ms.clamp(PROGRESS_MS_RANGE.0, PROGRESS_MS_RANGE.1));
+        let progress_ms = progress_ms
+            .map(|ms| ms.clamp(PROGRESS_INTERVAL_MS_RANGE.0, PROGRESS_INTERVAL_MS_RANGE.1));
         let progress_interval = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
         stream.create(
@@ -62,7 +63,7 @@ impl KvService {
         let closing = self.streams.closing.clone();
         let mut forwarder = EventSender {
             sender,
-            text: SseEventBuffer::default(),
+            event_buffer: SseEventBuffer::default(),
             progress_interval,
             last_sent_at: None,
             is_between_events: true,
@@ -109,7 +110,7 @@ struct EventSender {
     /// The body of the HTTP response to the caller.
     sender: BodySender,
     /// Formats the events, and buffers their text until it is sent.
-    text: SseEventBuffer,
+    event_buffer: SseEventBuffer,
     /// After this time without an event, the caller gets a progress event.
     progress_interval: Duration,
     /// When the last event or heartbeat was sent.
@@ -157,10 +158,10 @@ impl EventSender {
         let mut has_ended = false;
         for notice in notices {
             match notice {
-                Notice::Events(_, events) => self.text.write_revision(events),
-                Notice::Piece(_, piece) => self.text.write_revision_piece(piece),
+                Notice::Events(_, events) => self.event_buffer.write_revision(events),
+                Notice::Piece(_, piece) => self.event_buffer.write_revision_piece(piece),
                 Notice::Quiet(_, through) | Notice::Progress(through) if self.is_progress_due() => {
-                    self.text.write_progress(through);
+                    self.event_buffer.write_progress(through);
                 }
                 Notice::Created(..) | Notice::Quiet(..) | Notice::Progress(_) => continue,
                 Notice::Canceled(..) | Notice::Compacted { .. } | Notice::Ended(_) => {
@@ -169,7 +170,7 @@ impl EventSender {
             }
             self.last_sent_at = Some(Instant::now());
         }
-        let text = self.text.take();
+        let text = self.event_buffer.take();
         if !text.is_empty() {
             let ends_event = text.ends_with(b"\n\n");
             self.sender.send_data(hold(text, receipt)).await.ok()?;

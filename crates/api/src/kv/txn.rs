@@ -38,7 +38,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = read_json_body(&self.settings.config(), &mut request).await?;
-        let ParsedTxn { txn, extras, kinds } = parse(&self.settings.config().limits, &body)?;
+        let ParsedTxn { txn, extras, kinds } = parse_txn(&self.settings.config().limits, &body)?;
         drop(body);
         let uses_list = extras.uses_list();
         if txn.is_read_only() && !uses_list {
@@ -98,7 +98,7 @@ enum OperationKind {
     GetOrDelete,
 }
 
-fn parse(limits: &Limits, body: &[u8]) -> Result<ParsedTxn, Problem> {
+fn parse_txn(limits: &Limits, body: &[u8]) -> Result<ParsedTxn, Problem> {
     let TxnBody { conditions, then, or_else } = parse_json(body)?;
     let mut indices = conditions.iter().filter_map(|it| it.last_index);
     let last_index = indices.next();
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     fn read(body: &Value) -> Result<Txn, Problem> {
-        Ok(parse(&Limits::default(), body.to_string().as_bytes())?.txn)
+        Ok(parse_txn(&Limits::default(), body.to_string().as_bytes())?.txn)
     }
 
     #[test]

@@ -2,9 +2,9 @@
 //! with one line for each.
 //!
 //! ```text
-//!  body ── Splitter ── Reader ── gateway          each line a command of its own
-//!                        │ replies: LINES_IN_FLIGHT_MAX, in the order of the lines
-//!                        └────── Writer ── response
+//!  body ── Splitter ── LineReader ── gateway      each line a command of its own
+//!                        │ responses: LINES_IN_FLIGHT_MAX, in the order of the lines
+//!                        └────── ResponseWriter ── response
 //! ```
 //!
 //! The reader pauses while `LINES_IN_FLIGHT_MAX` responses are unsent, so a caller cannot send
@@ -73,7 +73,7 @@ const RESPONSE_CHUNK_BYTES: usize = 16 << 10;
 const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// A future that waits for the outcome of one line, and returns the response line.
-type LineReplyFuture = Pin<Box<dyn Future<Output = LineResponse> + Send>>;
+type LineResponseFuture = Pin<Box<dyn Future<Output = LineResponse> + Send>>;
 
 /// The response to one line.
 struct LineResponse {
@@ -101,9 +101,9 @@ enum StopReason {
     Failed(Problem),
 }
 
-/// Reads the lines of the body, submits their values to the gateway, and queues a `LineReplyFuture`
-/// for each.
-struct Reader {
+/// Reads the lines of the body, submits their values to the gateway, and queues a
+/// `LineResponseFuture` for each.
+struct LineReader {
     service: Arc<ListService>,
     /// The caller's identity and permissions.
     caller: Admission,
@@ -125,37 +125,37 @@ struct Reader {
     /// This request's memory budget for values whose outcome is still unknown. These values also
     /// count against [`Budgets::lines`], which all requests share.
     request_memory_budget: Arc<MemoryBudget>,
-    /// Passes the pending response of each line to the `Writer`, in line order.
-    replies: mpsc::Sender<LineReplyFuture>,
+    /// Passes the pending response of each line to the `ResponseWriter`, in line order.
+    responses: mpsc::Sender<LineResponseFuture>,
     /// Cancelled when the node stops or the request body breaks off. Lines that were refused
     /// because a queue was full are then no longer submitted again.
     stop_retrying: CancellationToken,
 }
 
 /// Writes the responses in the order of their lines.
-struct Writer {
+struct ResponseWriter {
     /// Yields the response to each line of the request, in line order.
-    replies: OrderedReplies,
+    responses: OrderedResponses,
     /// The body of the HTTP response.
-    output: BodySender,
+    body_sender: BodySender,
 }
 
 /// Polls the replies of several lines concurrently, and yields their results in line order.
-struct OrderedReplies {
-    /// Receives the pending response of each line from the `Reader`, in line order.
-    queue: mpsc::Receiver<LineReplyFuture>,
+struct OrderedResponses {
+    /// Receives the pending response of each line from the `LineReader`, in line order.
+    queue: mpsc::Receiver<LineResponseFuture>,
     /// The replies that were taken from `queue`, oldest first.
-    in_progress: VecDeque<ReplyState>,
+    in_progress: VecDeque<ResponseState>,
     /// How many of the replies in `in_progress` are still pending.
     pending_count: usize,
     /// Whether `queue` is closed and empty.
     is_queue_closed: bool,
 }
 
-/// The state of the response to one line, after `OrderedReplies` has taken it from its queue.
-enum ReplyState {
+/// The state of the response to one line, after `OrderedResponses` has taken it from its queue.
+enum ResponseState {
     /// The line's outcome is not known yet.
-    Pending(LineReplyFuture),
+    Pending(LineResponseFuture),
     /// The response is ready, and waits for earlier lines, or for the caller to read.
     Ready(LineResponse),
 }
@@ -179,8 +179,8 @@ impl ListService {
         let timeout_ms = millis_option(query, "timeout_ms")?;
         let key = idempotency_key_text(request.headers())?.map(Cow::into_owned);
         let expects_continue = request.headers().contains_key(EXPECT);
-        let (sender, replies) = mpsc::channel(LINES_IN_FLIGHT_MAX);
-        let mut reader = Reader {
+        let (sender, responses) = mpsc::channel(LINES_IN_FLIGHT_MAX);
+        let mut reader = LineReader {
             service: Arc::new(self.clone()),
             caller: caller.clone(),
             body: request.into_body(),
@@ -193,15 +193,15 @@ impl ListService {
             timeout_ms,
             in_flight_line_permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
             request_memory_budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
-            replies: sender,
+            responses: sender,
             stop_retrying: self.streams.closing.child_token(),
         };
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
         let first =
             if expects_continue { reader.next_body_chunk().await? } else { Some(Bytes::new()) };
-        let (output, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
-        let writer = Writer { replies: OrderedReplies::new(replies), output };
+        let (body_sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
+        let writer = ResponseWriter { responses: OrderedResponses::new(responses), body_sender };
         let writer = async move { disconnected.run_until_cancelled_owned(writer.run()).await };
         self.streams.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
         let mut response = Response::new(body);
@@ -237,7 +237,7 @@ impl ListService {
     }
 }
 
-impl Reader {
+impl LineReader {
     /// Processes all lines. `first` has the bytes that were already read from the body, or is
     /// `None` if the body has ended. After a failure, queues a last response that says which lines
     /// were not processed.
@@ -267,10 +267,10 @@ impl Reader {
         };
         let last = error_line(number, not_applied(problem).hint(hint));
         let last = LineResponse { text: last, _permit: None };
-        let Self { mut body, replies, .. } = self;
+        let Self { mut body, responses, .. } = self;
         // This fails only if the writer has ended, which means that the caller has disconnected.
-        drop(replies.send(Box::pin(std::future::ready(last))).await);
-        drop(replies);
+        drop(responses.send(Box::pin(std::future::ready(last))).await);
+        drop(responses);
         // Drain the body. Otherwise a caller that is still sending loses its connection before it
         // has read the responses.
         drop(timeout(BODY_DISCARD_TIMEOUT, discard(&mut body, DISCARD_BYTES_MAX)).await);
@@ -330,14 +330,14 @@ impl Reader {
                 let text = error_line(line.number, not_applied(problem));
                 let response = LineResponse { text, _permit: Some(permit) };
                 let reply = Box::pin(std::future::ready(response));
-                return self.replies.send(reply).await.map_err(|_| StopReason::Disconnected);
+                return self.responses.send(reply).await.map_err(|_| StopReason::Disconnected);
             }
         };
         let request_memory = self.request_memory_budget.take_owned(value.len()).await;
         let shared_memory = acquire_shared_line_memory(value.len() + LINE_OVERHEAD_BYTES)
             .await
             .map_err(StopReason::Failed)?;
-        let queue_slot = self.replies.reserve().await.map_err(|_| StopReason::Disconnected)?;
+        let queue_slot = self.responses.reserve().await.map_err(|_| StopReason::Disconnected)?;
         let write = Write {
             values: vec![value],
             key: self.idempotency_key.as_ref().map(|key| idempotency_key_of_line(key, line.number)),
@@ -348,13 +348,13 @@ impl Reader {
         let pass = self.service.list.permissions(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;
         let memory = (request_memory, shared_memory);
-        queue_slot.send(self.reply_future(line.number, submitted, pass, write, permit, memory));
+        queue_slot.send(self.response_future(line.number, submitted, pass, write, permit, memory));
         Ok(())
     }
 
     /// Returns the future for the response to a submitted line. The future holds `memory` until the
     /// outcome is known.
-    fn reply_future(
+    fn response_future(
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
@@ -362,7 +362,7 @@ impl Reader {
         write: Write,
         permit: OwnedSemaphorePermit,
         memory: (OwnedPermit, Permit),
-    ) -> LineReplyFuture {
+    ) -> LineResponseFuture {
         let service = self.service.clone();
         let ending = self.stop_retrying.clone();
         Box::pin(async move {
@@ -388,7 +388,7 @@ async fn acquire_shared_line_memory(bytes: usize) -> Result<Permit, Problem> {
     })
 }
 
-impl Writer {
+impl ResponseWriter {
     /// Sends the response lines to the caller, until the last is sent or the caller disconnects.
     async fn run(mut self) {
         let mut text = Vec::new();
@@ -397,7 +397,7 @@ impl Writer {
         loop {
             let response = tokio::select! {
                 biased;
-                response = self.replies.next(), if text.len() < RESPONSE_CHUNK_BYTES => response,
+                response = self.responses.next(), if text.len() < RESPONSE_CHUNK_BYTES => response,
                 // Send the responses that are ready before waiting for the next one.
                 () = std::future::ready(()), if !text.is_empty() => {
                     if !self.send(std::mem::take(&mut text)).await {
@@ -422,14 +422,14 @@ impl Writer {
     async fn send(&mut self, text: Vec<u8>) -> bool {
         tokio::select! {
             biased;
-            sent = self.output.send_data(Bytes::from(text)) => sent.is_ok(),
-            never = self.replies.poll_forever() => match never {},
+            sent = self.body_sender.send_data(Bytes::from(text)) => sent.is_ok(),
+            never = self.responses.poll_forever() => match never {},
         }
     }
 }
 
-impl OrderedReplies {
-    fn new(queue: mpsc::Receiver<LineReplyFuture>) -> Self {
+impl OrderedResponses {
+    fn new(queue: mpsc::Receiver<LineResponseFuture>) -> Self {
         Self { queue, in_progress: VecDeque::new(), pending_count: 0, is_queue_closed: false }
     }
 
@@ -450,7 +450,7 @@ impl OrderedReplies {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<LineResponse>> {
         self.poll_all(cx);
         match self.in_progress.pop_front() {
-            Some(ReplyState::Ready(response)) => Poll::Ready(Some(response)),
+            Some(ResponseState::Ready(response)) => Poll::Ready(Some(response)),
             Some(pending) => {
                 self.in_progress.push_front(pending);
                 Poll::Pending
@@ -466,7 +466,7 @@ impl OrderedReplies {
             while self.pending_count < LINES_POLLED_AT_ONCE_MAX && !self.is_queue_closed {
                 match self.queue.poll_recv(cx) {
                     Poll::Ready(Some(reply)) => {
-                        self.in_progress.push_back(ReplyState::Pending(reply));
+                        self.in_progress.push_back(ResponseState::Pending(reply));
                         self.pending_count += 1;
                     }
                     Poll::Ready(None) => self.is_queue_closed = true,
@@ -475,10 +475,10 @@ impl OrderedReplies {
             }
             let before = self.pending_count;
             for in_progress in &mut self.in_progress {
-                if let ReplyState::Pending(reply) = in_progress
+                if let ResponseState::Pending(reply) = in_progress
                     && let Poll::Ready(response) = reply.as_mut().poll(cx)
                 {
-                    *in_progress = ReplyState::Ready(response);
+                    *in_progress = ResponseState::Ready(response);
                     self.pending_count -= 1;
                 }
             }
@@ -621,17 +621,19 @@ mod tests {
 
     #[tokio::test]
     async fn responses_keep_line_order_and_ready_ones_share_a_chunk() {
-        let (sender, replies) = mpsc::channel::<LineReplyFuture>(8);
-        let (output, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
+        let (sender, responses) = mpsc::channel::<LineResponseFuture>(8);
+        let (body_sender, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
         let (late, waits) = tokio::sync::oneshot::channel::<LineResponse>();
         let ready =
-            |text: &str| -> LineReplyFuture { Box::pin(std::future::ready(response(text))) };
+            |text: &str| -> LineResponseFuture { Box::pin(std::future::ready(response(text))) };
         sender.send(ready("1\n")).await.unwrap();
         sender.send(ready("2\n")).await.unwrap();
         sender.send(Box::pin(async { waits.await.unwrap() })).await.unwrap();
         sender.send(ready("4\n")).await.unwrap();
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
+        let writer = tokio::spawn(
+            ResponseWriter { responses: OrderedResponses::new(responses), body_sender }.run(),
+        );
         let mut chunk = async || body.frame().await.map(|it| it.unwrap().into_data().unwrap());
         assert_eq!(chunk().await.unwrap(), "1\n2\n");
         assert!(late.send(response("3\n")).is_ok());
@@ -642,8 +644,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_line_does_not_block_later_lines() {
-        let (sender, replies) = mpsc::channel::<LineReplyFuture>(LINES_POLLED_AT_ONCE_MAX + 1);
-        let (output, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
+        let (sender, responses) = mpsc::channel::<LineResponseFuture>(LINES_POLLED_AT_ONCE_MAX + 1);
+        let (body_sender, _, mut body) = Body::channel(QUEUED_CHUNKS_MAX);
         let begun = Arc::new(tokio::sync::Barrier::new(LINES_POLLED_AT_ONCE_MAX));
         for _ in 0..LINES_POLLED_AT_ONCE_MAX {
             let begun = begun.clone();
@@ -655,7 +657,9 @@ mod tests {
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop(sender);
-        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
+        let writer = tokio::spawn(
+            ResponseWriter { responses: OrderedResponses::new(responses), body_sender }.run(),
+        );
         let mut text = Vec::new();
         while let Some(frame) = body.frame().await {
             text.extend_from_slice(&frame.unwrap().into_data().unwrap());
@@ -665,8 +669,8 @@ mod tests {
     }
     #[tokio::test]
     async fn lines_complete_even_if_the_caller_reads_no_responses() {
-        let (sender, replies) = mpsc::channel::<LineReplyFuture>(LINES_IN_FLIGHT_MAX);
-        let (output, _, mut body) = Body::channel(1);
+        let (sender, responses) = mpsc::channel::<LineResponseFuture>(LINES_IN_FLIGHT_MAX);
+        let (body_sender, _, mut body) = Body::channel(1);
         let permits = Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX));
         let (memory, is_free) = mpsc::channel::<()>(1);
         // Each response fills a chunk, so that the writer blocks on the caller after the first few.
@@ -682,7 +686,9 @@ mod tests {
             sender.send(Box::pin(reply)).await.unwrap();
         }
         drop((sender, memory));
-        let writer = tokio::spawn(Writer { replies: OrderedReplies::new(replies), output }.run());
+        let writer = tokio::spawn(
+            ResponseWriter { responses: OrderedResponses::new(responses), body_sender }.run(),
+        );
         let mut is_free = is_free;
         timeout(Duration::from_secs(10), is_free.recv()).await.expect("all lines are finished");
         assert!(permits.available_permits() < 8, "answers that are not sent keep their permits");

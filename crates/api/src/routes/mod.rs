@@ -133,7 +133,7 @@ pub(super) struct RouteTarget {
 }
 
 /// The requirement of a route that anyone may call, without any permission.
-pub(super) const OPEN: Needs = Needs::Nothing;
+pub(super) const OPEN_TO_ANYONE: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Permission::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
@@ -163,9 +163,9 @@ const MAY_READ_OWN_USER: Needs =
 
 /// The routes of every monitor port, which API ports serve too. None of them writes.
 pub(super) const MONITOR_ROUTES: &[Route] = &[
-    (Method::GET, "/health", OPEN, Endpoint::Health),
-    (Method::GET, "/livez", OPEN, Endpoint::Livez),
-    (Method::GET, "/readyz", OPEN, Endpoint::Readyz),
+    (Method::GET, "/health", OPEN_TO_ANYONE, Endpoint::Health),
+    (Method::GET, "/livez", OPEN_TO_ANYONE, Endpoint::Livez),
+    (Method::GET, "/readyz", OPEN_TO_ANYONE, Endpoint::Readyz),
     (Method::GET, "/view-logs", READ, Endpoint::ViewLogs),
     (Method::GET, "/metrics", MAY_READ_METRICS, Endpoint::Metrics),
     // The backup commands use this route to find the learners.
@@ -200,8 +200,8 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/members/apply", ADMINISTER, Endpoint::ApplyFile),
             (Method::POST, "/members/leader", ADMINISTER, Endpoint::MoveLeader),
             (Method::POST, calls::PATH, ADMINISTER, Endpoint::ChangeMachines),
-            (Method::POST, joins::PATH, OPEN, Endpoint::Join),
-            (Method::POST, epochs::PATH, OPEN, Endpoint::CompareEpochs),
+            (Method::POST, joins::PATH, OPEN_TO_ANYONE, Endpoint::Join),
+            (Method::POST, epochs::PATH, OPEN_TO_ANYONE, Endpoint::CompareEpochs),
             (Method::GET, "/requests/{id}", MAY_QUERY_OUTCOME, Endpoint::Request),
         ],
         Role::Acceptor => &[
@@ -427,8 +427,8 @@ const ETCD_ROUTES: &[Route] = &[
     etcd_route(Rpc::RoleDelete, ADMINISTER),
     etcd_route(Rpc::RoleGrantPermission, ADMINISTER),
     etcd_route(Rpc::RoleRevokePermission, ADMINISTER),
-    etcd_route(Rpc::HealthCheck, OPEN),
-    etcd_route(Rpc::HealthWatch, OPEN),
+    etcd_route(Rpc::HealthCheck, OPEN_TO_ANYONE),
+    etcd_route(Rpc::HealthWatch, OPEN_TO_ANYONE),
     etcd_route(Rpc::Unknown, Needs::Encryption),
 ];
 

@@ -226,7 +226,7 @@ impl<'a> Identity<'a> {
             Self::Anybody | Self::Node | Self::TrustedCertificate { is_root: true, .. } => {
                 FULL_ACCESS
             }
-            Self::Token(account) | Self::Certificate(account) => &account.may,
+            Self::Token(account) | Self::Certificate(account) => &account.permissions,
             Self::TrustedCertificate { .. } => TRUSTED_CERTIFICATE_PERMISSIONS,
         }
     }

@@ -51,7 +51,7 @@ pub struct Entry {
 pub(super) struct Account {
     pub(super) name: Arc<str>,
     /// The caller's permissions.
-    pub(super) may: Vec<Permission>,
+    pub(super) permissions: Vec<Permission>,
     /// The keys that the caller may access.
     pub(super) scope: Scope,
     /// The additional permissions data of a user from the user table. `None` for a caller from the
@@ -186,7 +186,8 @@ impl Tokens {
         let invalid = |why| SecretsError::Entry(entry.name.clone(), why);
         let may = BTreeSet::from_iter(&entry.may).into_iter().copied().collect();
         let scope = entry.scope().map_err(invalid)?;
-        let account = Account { name: entry.name.as_str().into(), may, scope, user: None };
+        let account =
+            Account { name: entry.name.as_str().into(), permissions: may, scope, user: None };
         match (entry.sha256, entry.common_name) {
             (Some(sha256), None) => {
                 let hash = hash_from_hex(&sha256).ok_or(SecretsError::Hash(entry.name))?;

@@ -152,5 +152,5 @@ fn build_account(table: &Table, name: &str, user: &User) -> Account {
         permissions_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
     let on_all_keys = permissions_of(table, user, scope.reaches_all());
     let user = Some(UserPermissions { pass: user.pass(), permissions_on_all_keys: on_all_keys });
-    Account { name: name.into(), may, scope, user }
+    Account { name: name.into(), permissions: may, scope, user }
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::UNBUDGETED_BYTES_MAX;
 use crate::budget::{Budgets, MemoryBudget, Permit};
-use crate::http2::unread_bytes_max;
+use crate::http2::unread_body_bytes_max;
 
 /// How a body waits when its memory budget is exhausted.
 #[derive(Debug, Clone, Copy)]
@@ -135,7 +135,7 @@ pub(super) async fn acquire_permit(
         return Some(permit);
     }
     let _unread = match wait.waiting_bodies_budget {
-        Some(queue) => Some(queue.try_take(unread_bytes_max(bytes))?),
+        Some(queue) => Some(queue.try_take(unread_body_bytes_max(bytes))?),
         None => None,
     };
     timeout(wait.timeout, budget.take(bytes)).await.ok()

@@ -292,7 +292,7 @@ impl HttpClient {
     fn request_uri(&self, to: &Address, path: &str) -> Option<Uri> {
         let scheme =
             self.tls.now().map_or(Scheme::HTTP, |certificates| certificates.scheme().clone());
-        uri(scheme, to, path)
+        build_uri(scheme, to, path)
     }
 
     /// Sends `request` to exactly the address `to`, without redirecting it to a port that several
@@ -404,7 +404,7 @@ struct GossipClusterName {
     cluster: Option<String>,
 }
 
-fn uri(scheme: Scheme, to: &Address, path: &str) -> Option<Uri> {
+fn build_uri(scheme: Scheme, to: &Address, path: &str) -> Option<Uri> {
     Uri::builder()
         .scheme(scheme)
         .authority(to.to_string())

@@ -67,7 +67,7 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
         timeout: Duration::ZERO,
     };
     let to = Address::new("localhost", server.address.port);
-    drop(with_timeout(connector.call(uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
+    drop(with_timeout(connector.call(build_uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
     server.stop().await;
 }
 

@@ -42,13 +42,13 @@ use super::tls::{Secured, Tls};
 
 /// The first bytes of the HTTP/2 connection preface, by which a caller without TLS selects HTTP/2.
 /// No HTTP/1.1 method begins with them.
-pub(super) const PREFACE: &[u8] = b"PRI";
+pub(super) const PREFACE_START: &[u8] = b"PRI";
 
 /// The ALPN protocols that a node offers, in order of preference.
-pub(super) const ALPN_PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
+pub(super) const ALPN_PROTOCOLS: [&[u8]; 2] = [ALPN_HTTP2, b"http/1.1"];
 
 /// The ALPN name of HTTP/2.
-pub(super) const HTTP2: &[u8] = b"h2";
+pub(super) const ALPN_HTTP2: &[u8] = b"h2";
 
 /// The maximum number of concurrent requests on one connection. The limit is high because
 /// Kubernetes keeps a watch open for each kind of object.
@@ -71,7 +71,7 @@ tokio::task_local! {
 /// Returns the memory to reserve for a request body of length `bytes` while the current task is not
 /// reading it. The caller can send one flow-control window meanwhile, so the result is `bytes`,
 /// clamped between the default window and this request's window.
-pub(super) fn unread_bytes_max(bytes: usize) -> usize {
+pub(super) fn unread_body_bytes_max(bytes: usize) -> usize {
     let window = REQUEST_WINDOW_BYTES.try_with(|window| *window).unwrap_or(STREAM_WINDOW_BYTES);
     let bytes = u32::try_from(bytes).unwrap_or(window).clamp(STREAM_WINDOW_BYTES, window);
     usize::try_from(bytes).unwrap_or(usize::MAX)

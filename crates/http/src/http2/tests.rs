@@ -221,7 +221,7 @@ async fn with_tls_both_sides_agree_on_the_protocol() {
     let node = authority.certify(TlsMode::Required, Some(authority.issue("node", |_| {})));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    for (offered, chosen) in [(vec![HTTP2.to_vec()], true), (Vec::new(), false)] {
+    for (offered, chosen) in [(vec![ALPN_HTTP2.to_vec()], true), (Vec::new(), false)] {
         let accepted = async {
             let (stream, _) = listener.accept().await.unwrap();
             node.accept(stream, Duration::from_secs(5), true).await.unwrap()

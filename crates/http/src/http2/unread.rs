@@ -72,7 +72,7 @@ pub(super) struct ChunkedBody {
     rest_of_frame: Bytes,
     /// The key in `unread_chunks` of the chunk that was handed out last. It is cleared when the
     /// connection polls again.
-    latest_chunk_key: Option<usize>,
+    latest_chunk_slab_key: Option<usize>,
     /// The unread chunks of all responses on this connection.
     unread_chunks: UnreadChunks,
 }
@@ -87,13 +87,13 @@ impl ChunkedBody {
             body,
             may_wait,
             rest_of_frame: Bytes::new(),
-            latest_chunk_key: None,
+            latest_chunk_slab_key: None,
             unread_chunks: unread,
         }
     }
 
     fn mark_latest_chunk_read(&mut self) {
-        if let Some(latest_chunk) = self.latest_chunk_key.take() {
+        if let Some(latest_chunk) = self.latest_chunk_slab_key.take() {
             self.unread_chunks.chunks().remove(latest_chunk);
         }
     }
@@ -141,7 +141,7 @@ impl HttpBody for ChunkedBody {
             task: task::id(),
             may_wait: this.may_wait,
         };
-        this.latest_chunk_key = Some(this.unread_chunks.chunks().insert(unread));
+        this.latest_chunk_slab_key = Some(this.unread_chunks.chunks().insert(unread));
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 

@@ -254,7 +254,7 @@ impl DuplicateDetector {
     }
 
     /// Adds the node id, the incarnation and the machine number to the headers of a request.
-    pub(crate) fn write(&self, headers: &mut HeaderMap) {
+    pub(crate) fn write_process_headers(&self, headers: &mut HeaderMap) {
         headers.insert(NODE_HEADER, HeaderValue::from(u16::from(self.0.me.get())));
         headers.insert(INCARNATION_HEADER, HeaderValue::from(self.0.incarnation.0));
         self.0.listed.write_machine_header(headers);

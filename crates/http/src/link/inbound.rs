@@ -24,8 +24,8 @@ use tracing::{Instrument as _, Span, debug, info, warn};
 use super::duplicates::{Claimant, DuplicateDetector, FIRST_FORMAT_WITH_DUPLICATE_DETECTION};
 use super::trunk::{self, Checks, ConnectionInfo, LinkReceiver, TrunkLinkAcceptor};
 use super::{
-    CALLED_NODE_HEADER, Identity, LinkEvent, LinkId, Listed, NodeNames, UPGRADE_PROTOCOL, VERSION,
-    codec, enable_keepalive, into_raw_stream, parse_header,
+    CALLED_NODE_HEADER, Identity, LinkEvent, LinkId, Listed, NodeNames, UPGRADE_PROTOCOL,
+    VERSION_HEADER, codec, enable_keepalive, into_raw_stream, parse_header,
 };
 use crate::Needs;
 use crate::body::Body;
@@ -345,7 +345,7 @@ impl<D: Deliver> InboundLinks<D> {
                     "node {} speaks version {}; this is node {}, which speaks version {}",
                     peer.node, peer.version, me.node, me.version
                 ))
-                .hint(format!("run paxosd versions with the same {VERSION} on all nodes")));
+                .hint(format!("run paxosd versions with the same {VERSION_HEADER} on all nodes")));
         }
         // If this process is itself a duplicate of another node, refuse links from older releases.
         // They cannot distinguish this process from the real node.
@@ -563,7 +563,8 @@ impl<D: Deliver> TrunkLinkAcceptor for InboundLinks<D> {
         if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
             return false;
         }
-        let guard = self.config.listed.guards.as_ref().map(|guards| guards.borrow().clone());
+        let guard =
+            self.config.listed.guard_receiver.as_ref().map(|receiver| receiver.borrow().clone());
         if guard.is_none_or(|guard| guard.authorize(Needs::Node, &caller.request(headers)).is_err())
         {
             return false;

@@ -51,7 +51,7 @@ use tokio_util::codec::LengthDelimitedCodec;
 pub use trunk::{Trunks, damaged_records};
 
 use super::address::Address;
-use super::identity::CLUSTER;
+use super::identity::CLUSTER_NAME_HEADER;
 use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
@@ -76,7 +76,7 @@ const ROLE_HEADER: HeaderName = HeaderName::from_static("paxos-role");
 /// The header with the sender's incarnation, a random number that changes with each start.
 const INCARNATION_HEADER: HeaderName = HeaderName::from_static("paxos-incarnation");
 /// The header with the version of the message encoding.
-const VERSION: HeaderName = HeaderName::from_static("paxos-version");
+const VERSION_HEADER: HeaderName = HeaderName::from_static("paxos-version");
 /// The header with the highest format version that the sender's binary can read.
 const FORMAT_HEADER: HeaderName = HeaderName::from_static("paxos-format");
 
@@ -158,7 +158,7 @@ pub struct Listed {
     /// replaced when the access settings change. A peer can open a link inside an existing shared
     /// connection, without a new HTTP request. The HTTP server never sees such a link, so the link
     /// code must check it with this guard. `None` refuses all such links.
-    guards: Option<watch::Receiver<Arc<Guard>>>,
+    guard_receiver: Option<watch::Receiver<Arc<Guard>>>,
 }
 
 impl Listed {
@@ -172,7 +172,7 @@ impl Listed {
             admitted,
             machine_number_and_table: None,
             trunks: None,
-            guards: None,
+            guard_receiver: None,
         }
     }
 
@@ -185,11 +185,11 @@ impl Listed {
 
     /// Makes links to the same address share one connection from `trunks`, if the peer supports
     /// that. A link that opens inside a shared connection bypasses the HTTP server's access check,
-    /// so it is checked with the current `Guard` from `guards` instead.
+    /// so it is checked with the current `Guard` from `guard_receiver` instead.
     #[doc(hidden)]
     #[must_use]
-    pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
-        Self { trunks: Some(trunks), guards: Some(guards), ..self }
+    pub fn sharing(self, trunks: Arc<Trunks>, guard_receiver: watch::Receiver<Arc<Guard>>) -> Self {
+        Self { trunks: Some(trunks), guard_receiver: Some(guard_receiver), ..self }
     }
 
     /// Sets the `number` of this node's machine, which is sent with each call. Callers send their
@@ -316,11 +316,11 @@ impl Identity {
     /// # Errors
     /// When the cluster's name has characters that a header cannot contain.
     fn write(&self, headers: &mut HeaderMap) -> Result<(), hyper::http::Error> {
-        headers.insert(CLUSTER, HeaderValue::from_str(&self.cluster)?);
+        headers.insert(CLUSTER_NAME_HEADER, HeaderValue::from_str(&self.cluster)?);
         headers.insert(NODE_HEADER, HeaderValue::from(u16::from(self.node.get())));
         headers.insert(ROLE_HEADER, HeaderValue::from_static(self.role.as_str()));
         headers.insert(INCARNATION_HEADER, HeaderValue::from(self.incarnation.0));
-        headers.insert(VERSION, HeaderValue::from(self.version));
+        headers.insert(VERSION_HEADER, HeaderValue::from(self.version));
         headers.insert(FORMAT_HEADER, HeaderValue::from(self.format.get()));
         Ok(())
     }
@@ -328,14 +328,16 @@ impl Identity {
     /// Reads an identity from `headers`.
     fn read(headers: &HeaderMap) -> Result<Self, IdentityError> {
         Ok(Self {
-            cluster: parse_header(headers, CLUSTER, |text| Ok::<_, String>(text.to_owned()))?,
+            cluster: parse_header(headers, CLUSTER_NAME_HEADER, |text| {
+                Ok::<_, String>(text.to_owned())
+            })?,
             node: parse_header(headers, NODE_HEADER, |text| {
                 let number = text.parse::<u64>().map_err(|error| error.to_string())?;
                 NodeId::new(number).map_err(|error| error.to_string())
             })?,
             role: parse_header(headers, ROLE_HEADER, str::parse)?,
             incarnation: Incarnation(parse_header(headers, INCARNATION_HEADER, str::parse)?),
-            version: parse_header(headers, VERSION, str::parse)?,
+            version: parse_header(headers, VERSION_HEADER, str::parse)?,
             format: match headers.get(&FORMAT_HEADER) {
                 Some(_) => FormatVersion::new(parse_header(headers, FORMAT_HEADER, str::parse)?),
                 None => FormatVersion::FIRST,

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::slots::ConnectionActivity;
-use crate::http2::PREFACE;
+use crate::http2::PREFACE_START;
 use crate::stream::Stream;
 use crate::tls::Certificates;
 
@@ -47,7 +47,7 @@ pub(super) async fn detect_protocol_and_handshake(
     activity: &ConnectionActivity,
     timeout: Duration,
 ) -> Option<OpenedConnection> {
-    let mut first_bytes = [0; PREFACE.len()];
+    let mut first_bytes = [0; PREFACE_START.len()];
     let started_at = Instant::now();
     let first_bytes = loop {
         tokio::select! {
@@ -55,7 +55,7 @@ pub(super) async fn detect_protocol_and_handshake(
             peeked = tokio::time::timeout(timeout, stream.peek(&mut first_bytes)) => match peeked {
                 Ok(Ok(count @ 1..)) => {
                     let first_bytes = first_bytes.get(..count).unwrap_or_default();
-                    if first_bytes == PREFACE || !PREFACE.starts_with(first_bytes) {
+                    if first_bytes == PREFACE_START || !PREFACE_START.starts_with(first_bytes) {
                         break first_bytes;
                     }
                     // The bytes so far could begin either `POST` or the HTTP/2 preface (`PRI`), so
@@ -80,7 +80,7 @@ pub(super) async fn detect_protocol_and_handshake(
     let certificates =
         certificates.filter(|_| first_bytes.first() == Some(&TLS_HANDSHAKE_FIRST_BYTE));
     let Some(certificates) = certificates else {
-        let is_http2 = first_bytes == PREFACE;
+        let is_http2 = first_bytes == PREFACE_START;
         let opened =
             OpenedConnection { stream: Stream::Plain(stream), is_http2, is_high_latency: false };
         return (takes_http2 || !is_http2).then_some(opened);

@@ -48,7 +48,7 @@ pub(super) use self::refusal::is_certificate_error;
 pub use self::refusal::why_refused;
 use self::refusal::{describe_certificate_error, find_tls_error, is_validity_period_error};
 use self::verifier::ExplainingVerifier;
-use super::http2::{ALPN_PROTOCOLS, HTTP2};
+use super::http2::{ALPN_HTTP2, ALPN_PROTOCOLS};
 use super::stream::{Socket, Stream};
 
 /// Whether connections must be encrypted.
@@ -134,7 +134,7 @@ pub struct Certificates {
     client_config: Arc<ClientConfig>,
     /// This process's own certificate and server configuration. `None` if the process has no
     /// certificate.
-    own_identity: Option<NodeTls>,
+    node_tls: Option<NodeTls>,
     /// A made-up URI scheme that encodes the TLS mode and the trusted CAs. The HTTP client pools
     /// its connections by scheme, so it never reuses a connection that was opened under other TLS
     /// settings.
@@ -215,7 +215,7 @@ impl Certificates {
                 recent_warnings: Mutex::default(),
                 pem,
                 client_config: client,
-                own_identity: None,
+                node_tls: None,
                 pool_key_scheme: scheme,
                 is_for_callers_port,
             });
@@ -254,7 +254,7 @@ impl Certificates {
             recent_warnings: Mutex::default(),
             pem,
             client_config: Arc::new(client),
-            own_identity: node,
+            node_tls: node,
             pool_key_scheme: scheme,
             is_for_callers_port,
         })
@@ -269,7 +269,7 @@ impl Certificates {
     /// # Errors
     /// When the other nodes would refuse the certificate.
     pub fn check_own(&self, names: &[&str]) -> Result<(), TlsError> {
-        let Some(NodeTls { own, server_verifier, node_cas, .. }) = &self.own_identity else {
+        let Some(NodeTls { own, server_verifier, node_cas, .. }) = &self.node_tls else {
             return Ok(());
         };
         let Some((own, intermediates)) = own.chain.split_first() else { return Ok(()) };
@@ -300,8 +300,7 @@ impl Certificates {
     /// Returns whether the CA of `certificate`, which an earlier handshake accepted, is still
     /// trusted. Expiry is ignored here.
     fn still_trusts_issuer_of(&self, certificate: &Certificate) -> bool {
-        let Some(NodeTls { node_cas, node_and_caller_cas: client_cas, .. }) = &self.own_identity
-        else {
+        let Some(NodeTls { node_cas, node_and_caller_cas: client_cas, .. }) = &self.node_tls else {
             return true;
         };
         let issuers = if certificate.is_of_a_node() { node_cas } else { client_cas };
@@ -326,7 +325,7 @@ impl Certificates {
     /// identified by that certificate's common name.
     #[must_use]
     pub fn issuers(&self) -> Option<&Issuers> {
-        self.own_identity.as_ref().map(|node| &node.caller_cas)
+        self.node_tls.as_ref().map(|node| &node.caller_cas)
     }
 
     /// Returns the TLS details of the caller on a `stream` that these certificates accepted, or
@@ -345,7 +344,7 @@ impl Certificates {
         let is_from_nodes_ca = |node: &NodeTls| {
             node.node_cas == node.node_and_caller_cas || node.node_cas.issued(&presented)
         };
-        presented.is_from_callers_ca = !self.own_identity.as_ref().is_some_and(is_from_nodes_ca);
+        presented.is_from_callers_ca = !self.node_tls.as_ref().is_some_and(is_from_nodes_ca);
         Arc::new(presented)
     }
 
@@ -378,7 +377,7 @@ impl Certificates {
     /// Returns the certificate that this process presents.
     #[must_use]
     pub fn own(&self) -> Option<&Certificate> {
-        self.own_identity.as_ref().map(|node| &node.own)
+        self.node_tls.as_ref().map(|node| &node.own)
     }
 
     /// Returns the earliest expiry among the certificates of this node's chain.
@@ -390,7 +389,7 @@ impl Certificates {
     /// Returns when each certificate of this node's chain should be replaced.
     #[doc(hidden)]
     pub fn renewals(&self) -> &[Renewal] {
-        self.own_identity.as_ref().map_or(&[], |node| &node.renewals)
+        self.node_tls.as_ref().map_or(&[], |node| &node.renewals)
     }
 
     /// Performs the server side of the TLS handshake within `timeout`. Returns `None` if the
@@ -402,9 +401,9 @@ impl Certificates {
         takes_http2: bool,
     ) -> Option<Stream> {
         let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
-        let mut server = self.own_identity.as_ref()?.server_config.clone();
+        let mut server = self.node_tls.as_ref()?.server_config.clone();
         if !takes_http2 {
-            Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != HTTP2);
+            Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != ALPN_HTTP2);
         }
         let accepting = TlsAcceptor::from(server).accept(Socket::from(stream)).into_fallible();
         let (error, mut stream) = match tokio::time::timeout(timeout, accepting).await.ok()? {

@@ -57,7 +57,7 @@ impl PreVoteTask {
             match input {
                 Input::Messages(messages) => {
                     for message in messages {
-                        self.respond(&message);
+                        self.on_message(&message);
                     }
                 }
                 Input::LinkDown(node) => self.responder.on_link_down(node),
@@ -66,7 +66,7 @@ impl PreVoteTask {
         }
     }
 
-    fn respond(&mut self, received: &Received<ToPreVoteResponder>) {
+    fn on_message(&mut self, received: &Received<ToPreVoteResponder>) {
         let now = self.shared.clock.now();
         let status = self.status.borrow();
         let epoch = status.pre_vote_state.membership.as_ref().map(Membership::id);

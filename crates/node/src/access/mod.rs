@@ -367,8 +367,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
     }
 }
 
-async fn until_users_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
-    guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
+async fn until_users_enabled(mut guard_receiver: watch::Receiver<Arc<Guard>>) {
+    guard_receiver.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
 /// Returns whether the tokens or the node keys differ between `old` and `new`. Adding or removing a

@@ -65,7 +65,7 @@ struct Scrubber<O, R> {
     /// Reads the node's segment files while their owner keeps writing.
     reader: Reader,
     /// Checks the file `identity.json`, and rewrites it if it is damaged. Returns whether it was.
-    repair_identity: R,
+    check_and_repair_identity: R,
 }
 
 /// Starts the scrubber, the task that checks the files for damage. It also wakes `owner` every
@@ -77,9 +77,14 @@ pub(crate) fn start_scrubber(
 ) -> mpsc::Receiver<ScrubRequest> {
     let (scrub_requests, inbox) = mpsc::channel(1);
     let reader = directory.reader();
-    let repair_identity = directory.identity_repair();
-    let scrubber =
-        Scrubber { shared: shared.clone(), owner, scrub_requests, reader, repair_identity };
+    let check_and_repair_identity = directory.identity_repair();
+    let scrubber = Scrubber {
+        shared: shared.clone(),
+        owner,
+        scrub_requests,
+        reader,
+        check_and_repair_identity,
+    };
     let last_pass = directory.is_new().then(Instant::now);
     let path = directory.path().to_owned();
     shared.tracker.spawn(async move {
@@ -170,7 +175,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
                 }
             }
         }
-        if self.finds_damage(self.repair_identity.clone()).await? {
+        if self.finds_damage(self.check_and_repair_identity.clone()).await? {
             report_identity_file_repaired(&self.shared);
             self.record_damaged_file(&"identity.json");
         }

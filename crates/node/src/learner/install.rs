@@ -39,7 +39,8 @@ impl Task {
         let Arrived { from, slot } = arrived;
         let status = self.learner.status();
         let learner = self.shared.name_of(from.node());
-        let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
+        let check =
+            self.log_writer.clone().send_and_await_reply(|reply| LogWrite::Check(slot, reply));
         let transfer = match self.await_while_loading(check, status, inbox).await? {
             TransferCheck::Intact(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
                 self.learner.put_off_arrived(self.shared.clock.now(), arrived);
@@ -49,7 +50,11 @@ impl Task {
             TransferCheck::Intact(transfer) => transfer,
             TransferCheck::Damaged => {
                 warn!(%slot, %learner, "the snapshot is damaged; fetching another one");
-                self.learner.refuse_arrived(self.shared.clock.now(), arrived, &mut self.out);
+                self.learner.refuse_arrived(
+                    self.shared.clock.now(),
+                    arrived,
+                    &mut self.pending_effects,
+                );
                 return Some(());
             }
             TransferCheck::NoSpace => {
@@ -59,19 +64,26 @@ impl Task {
             }
         };
         info!(%slot, %learner, "loading a snapshot; reads go to other learners meanwhile");
-        self.published.keys.send_replace(None);
+        self.published.store_copy.send_replace(None);
         let old_keys = self.learner.begin_install();
-        let unpack =
-            self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
+        let unpack = self
+            .log_writer
+            .clone()
+            .send_and_await_reply(|reply| LogWrite::Unpack(transfer, old_keys, reply));
         let Some(unpacked) = self.await_while_loading(unpack, status, inbox).await? else {
             self.reopen(ReopenReason::FailedTransfer, inbox).await?;
             self.learner.put_off_arrived(self.shared.clock.now(), arrived);
             return Some(());
         };
-        self.learner.finish_install(self.shared.clock.now(), from, unpacked, &mut self.out);
+        self.learner.finish_install(
+            self.shared.clock.now(),
+            from,
+            unpacked,
+            &mut self.pending_effects,
+        );
         self.perform_effects().await;
         // Wait until the snapshot is on disk, because no later entry can be written before that.
-        let written = self.log_writer.clone().ask(LogWrite::Barrier);
+        let written = self.log_writer.clone().send_and_await_reply(LogWrite::Barrier);
         self.await_while_loading(written, self.learner.status(), inbox).await?;
         self.on_log_progress();
         Some(())

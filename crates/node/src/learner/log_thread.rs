@@ -109,21 +109,21 @@ impl LogThread {
 
     /// Handles the queued write requests in batches, with one sync per batch, until the learner's
     /// task has exited.
-    pub(super) fn run(mut self, mut log: Log, mut backlog: WriteQueue) -> anyhow::Result<()> {
+    pub(super) fn run(mut self, mut log: Log, mut write_queue: WriteQueue) -> anyhow::Result<()> {
         self.report_file_condition(&log);
-        while let Some(first) = backlog.wait_for_first_write() {
+        while let Some(first) = write_queue.wait_for_first_write() {
             let mut next = Some(first);
             let mut bytes = 0;
             while let Some(write) = next {
                 let earlier_permits = self.write_permits.len();
-                log = self.handle_write(log, write, &mut backlog)?;
+                log = self.handle_write(log, write, &mut write_queue)?;
                 bytes += self
                     .write_permits
                     .iter()
                     .skip(earlier_permits)
                     .map(OwnedPermit::bytes)
                     .sum::<usize>();
-                next = backlog.next_write_if_room(bytes);
+                next = write_queue.next_write_if_room(bytes);
             }
             let done = self.jobs.take_finished_job();
             self.apply_job_result(&mut log, done)?;
@@ -139,7 +139,7 @@ impl LogThread {
         &mut self,
         mut log: Log,
         write: LogWrite,
-        backlog: &mut WriteQueue,
+        write_queue: &mut WriteQueue,
     ) -> anyhow::Result<Log> {
         match write {
             LogWrite::Entries(entries, permit) => {
@@ -175,7 +175,7 @@ impl LogThread {
                 send_reply(reply, self.unpack_received_snapshot(&mut log, &transfer));
             }
             LogWrite::Restore(snapshot) => {
-                log = self.continue_after_snapshot(log, snapshot, backlog)?;
+                log = self.continue_after_snapshot(log, snapshot, write_queue)?;
             }
             LogWrite::Supply(supply, permit) => {
                 if supply == Supply::Stuck
@@ -288,7 +288,7 @@ impl LogThread {
         &mut self,
         log: Log,
         snapshot: Snapshot,
-        backlog: &mut WriteQueue,
+        write_queue: &mut WriteQueue,
     ) -> anyhow::Result<Log> {
         // The snapshot covers all entries that are still unwritten.
         self.unwritten.entries.clear();
@@ -303,7 +303,7 @@ impl LogThread {
             // go back to that state. Discard all writes until the learner asks to reopen the log.
             self.progress
                 .update(|progress| progress.reopen_reason = Some(ReopenReason::FailedTransfer));
-            while let Some(write) = backlog.wait_for_first_write() {
+            while let Some(write) = write_queue.wait_for_first_write() {
                 if let LogWrite::Barrier(reply) = write {
                     send_reply(reply, ());
                 } else if let LogWrite::Reopen(why, keys, reply) = write {

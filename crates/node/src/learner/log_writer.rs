@@ -235,7 +235,7 @@ impl LogWriter {
     ) -> anyhow::Result<Self> {
         let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
-        let backlog = WriteQueue { writes, budget: budget.clone() };
+        let write_queue = WriteQueue { writes, budget: budget.clone() };
         let progress = Arc::new(LogProgress::of(&log));
         let waker = LogThreadWaker { writes: sender.downgrade(), task, progress: progress.clone() };
         let thread = LogThread::new(shared.clone(), directory, progress.clone(), waker);
@@ -244,7 +244,7 @@ impl LogWriter {
         let spawned = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
             let _span = span.entered();
             let _guard = shared.failed.on_panic("log");
-            if let Err(error) = thread.run(log, backlog) {
+            if let Err(error) = thread.run(log, write_queue) {
                 error!(%error, "the learner's disk failed");
                 shared.failed.fail(error.context("write the learner's log"));
             }
@@ -270,7 +270,7 @@ impl LogWriter {
 
     /// Sends a request to the log's thread and waits for the result. Returns `None` if the thread
     /// has stopped.
-    pub(super) async fn ask<T>(
+    pub(super) async fn send_and_await_reply<T>(
         self,
         write: impl FnOnce(oneshot::Sender<T>) -> LogWrite,
     ) -> Option<T> {
@@ -395,14 +395,14 @@ mod tests {
     use super::*;
     use crate::learner::read::entry_of;
 
-    fn backlog() -> (mpsc::Sender<LogWrite>, WriteQueue) {
+    fn new_write_queue() -> (mpsc::Sender<LogWrite>, WriteQueue) {
         let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
         (sender, WriteQueue { writes, budget: Budgets::of_process().log_queue.create() })
     }
 
     /// Queues entries that take `bytes`.
-    fn put(sender: &mpsc::Sender<LogWrite>, backlog: &WriteQueue, bytes: usize) {
-        let permit = backlog.budget.try_take_owned(bytes);
+    fn put(sender: &mpsc::Sender<LogWrite>, write_queue: &WriteQueue, bytes: usize) {
+        let permit = write_queue.budget.try_take_owned(bytes);
         sender.try_send(LogWrite::Entries(Vec::new(), permit.unwrap())).unwrap();
     }
 
@@ -426,37 +426,40 @@ mod tests {
 
     #[test]
     fn a_turn_takes_what_waits_until_it_has_enough() {
-        let (sender, mut backlog) = backlog();
+        let (sender, mut write_queue) = new_write_queue();
         for bytes in [1, BYTES_PER_SYNC_TARGET / 2, BYTES_PER_SYNC_TARGET / 2, 1] {
-            put(&sender, &backlog, bytes);
+            put(&sender, &write_queue, bytes);
         }
-        let first = permit(backlog.wait_for_first_write().unwrap());
+        let first = permit(write_queue.wait_for_first_write().unwrap());
         let mut bytes = first.bytes();
         let mut turn = vec![first];
-        while let Some(write) = backlog.next_write_if_room(bytes) {
+        while let Some(write) = write_queue.next_write_if_room(bytes) {
             turn.push(permit(write));
             bytes += turn.last().unwrap().bytes();
         }
         assert_eq!(turn.len(), 3, "the last one is left for the next turn");
-        assert!(backlog.next_write_if_room(0).is_some() && backlog.next_write_if_room(0).is_none());
+        assert!(
+            write_queue.next_write_if_room(0).is_some()
+                && write_queue.next_write_if_room(0).is_none()
+        );
     }
 
     #[test]
     fn a_turn_gathers_until_enough_waits() {
-        let (sender, backlog) = backlog();
-        put(&sender, &backlog, BYTES_PER_SYNC_TARGET - 1);
-        assert!(!backlog.has_enough_bytes_for_sync());
-        put(&sender, &backlog, 1);
-        assert!(backlog.has_enough_bytes_for_sync());
+        let (sender, write_queue) = new_write_queue();
+        put(&sender, &write_queue, BYTES_PER_SYNC_TARGET - 1);
+        assert!(!write_queue.has_enough_bytes_for_sync());
+        put(&sender, &write_queue, 1);
+        assert!(write_queue.has_enough_bytes_for_sync());
     }
 
     #[test]
     fn a_batch_larger_than_the_budget_takes_all_of_it() {
-        let (_, backlog) = backlog();
+        let (_, write_queue) = new_write_queue();
         let entry = |bytes| entry_of(1, vec![0; bytes].into());
         assert!((1000..2000).contains(&memory_bytes_of(&[entry(1000)])));
-        let bytes = memory_bytes_of(&[entry(backlog.budget.bytes_max())]);
-        let _permit = backlog.budget.try_take_owned(bytes).unwrap();
-        assert!(backlog.budget.free_bytes() == 0 && backlog.has_enough_bytes_for_sync());
+        let bytes = memory_bytes_of(&[entry(write_queue.budget.bytes_max())]);
+        let _permit = write_queue.budget.try_take_owned(bytes).unwrap();
+        assert!(write_queue.budget.free_bytes() == 0 && write_queue.has_enough_bytes_for_sync());
     }
 }

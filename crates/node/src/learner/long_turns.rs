@@ -116,7 +116,10 @@ impl Task {
             messages_in(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
         self.highest_expensive_slot = long_slots.fold(self.highest_expensive_slot, Ord::max);
         self.watches.needs_long_turn
-            || self.learner.log().is_some_and(|log| log.slot() < self.highest_expensive_slot)
+            || self
+                .learner
+                .log()
+                .is_some_and(|state_machine| state_machine.slot() < self.highest_expensive_slot)
     }
 
     /// Like [`Task::begin_turn`], but runs on another thread, and also delivers the chosen slots
@@ -139,7 +142,7 @@ impl Task {
             }
             crate::send_reply(responder_sender, responder);
             let now = self.begin_turn(wakeup, &mut inputs)?;
-            self.learner.flush(now, &mut self.out);
+            self.learner.flush(now, &mut self.pending_effects);
             self.perform_effects().await;
             self.serve_watches(self.shared.clock.now(), usize::MAX);
             Some(self)

@@ -92,7 +92,7 @@ struct Task {
     /// The learner's state machine, which does no I/O.
     learner: Learner,
     /// The effects that `learner` has produced, and that are not carried out yet.
-    out: Vec<Effect>,
+    pending_effects: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
     /// Passes delivered entries to the thread that writes the log to disk.
@@ -192,7 +192,7 @@ impl Task {
                 self.learner.on_arriving(now, span);
             }
             self.learner.set_beside_older(self.shared.links.has_peers_without_trunks());
-            self.learner.tick(now, &mut self.out);
+            self.learner.tick(now, &mut self.pending_effects);
         }
         Some(now)
     }
@@ -205,7 +205,7 @@ impl Task {
         inbox: &mut mpsc::Receiver<Input<ToLearner, Call>>,
     ) -> Option<()> {
         loop {
-            self.learner.flush(now, &mut self.out);
+            self.learner.flush(now, &mut self.pending_effects);
             self.announce_term(now);
             self.perform_effects().await;
             self.perform_repair_actions().await;
@@ -229,7 +229,7 @@ impl Task {
     fn set_settings(&mut self, config: &Config) {
         self.learner.keep_revisions(config.etcd.history_revisions.unwrap_or(0));
         let input = learner::Input::Settings(settings_of(config));
-        self.learner.step(self.shared.clock.now(), input, &mut self.out);
+        self.learner.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 
     /// Tells the learner which learners, proposers and acceptors are currently known.
@@ -242,7 +242,7 @@ impl Task {
         drop(directory);
         self.term_announcer = Announcer::default();
         let input = learner::Input::Peers { learners, proposers, acceptors };
-        self.learner.step(self.shared.clock.now(), input, &mut self.out);
+        self.learner.step(self.shared.clock.now(), input, &mut self.pending_effects);
     }
 
     fn on_input(&mut self, now: Instant, input: Input<ToLearner, Call>) {
@@ -259,12 +259,12 @@ impl Task {
                         continue;
                     }
                     let input = learner::Input::Received { from, epoch, message };
-                    self.learner.step(now, input, &mut self.out);
+                    self.learner.step(now, input, &mut self.pending_effects);
                 }
             }
             Input::LinkUp(node) => {
                 self.term_announcer = Announcer::default();
-                self.learner.step(now, learner::Input::LinkUp(node), &mut self.out);
+                self.learner.step(now, learner::Input::LinkUp(node), &mut self.pending_effects);
             }
             Input::LinkDown(_) => {}
             Input::Call(call) => self.on_call(now, call),
@@ -290,7 +290,7 @@ impl Task {
                 // acceptor itself. The learner does that whenever a link to an acceptor comes up,
                 // so report such an event.
                 let input = learner::Input::LinkUp(acceptor.node());
-                self.learner.step(now, input, &mut self.out);
+                self.learner.step(now, input, &mut self.pending_effects);
             }
             Call::Status(reply) => super::send_reply(reply, self.learner.status()),
             Call::Find(from, until, reply) => {
@@ -356,13 +356,12 @@ impl Task {
     fn backup_snapshot(&self) -> Option<(Contents, Snapshot)> {
         // If the disk is full or files are damaged, some slots may be missing from the log.
         let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
-        let log = self
-            .learner
-            .log()
-            .filter(|log| log.has_requests() || !has_slots(&self.shared.disk.report()))?;
+        let state_machine = self.learner.log().filter(|state_machine| {
+            state_machine.has_requests() || !has_slots(&self.shared.disk.report())
+        })?;
         let contents =
             self.backup_contents().filter(|contents| contents.format >= FormatVersion::VOLUMES)?;
-        Some((contents, log.snapshot()))
+        Some((contents, state_machine.snapshot()))
     }
 
     /// Once the learner has caught up, allows stale reads. Once those slots are also on disk,
@@ -383,15 +382,15 @@ impl Task {
     /// Publishes a copy of the key-value store, if client nodes of older versions have watches that
     /// need it.
     fn publish_store_copy(&self) {
-        if self.published.keys.receiver_count() == 0 {
+        if self.published.store_copy.receiver_count() == 0 {
             // Without such watches, drop the copy, which would only keep old values in memory.
-            self.published.keys.send_if_modified(|published| published.take().is_some());
+            self.published.store_copy.send_if_modified(|published| published.take().is_some());
             return;
         }
         let Some(store) = self.learner.log().map(StateMachine::store) else { return };
         let is_current = |published: &Store| published.revision() == store.revision();
-        if !self.published.keys.borrow().as_ref().is_some_and(is_current) {
-            self.published.keys.send_replace(Some(store.clone()));
+        if !self.published.store_copy.borrow().as_ref().is_some_and(is_current) {
+            self.published.store_copy.send_replace(Some(store.clone()));
         }
     }
 
@@ -408,8 +407,8 @@ impl Task {
         self.learner.on_condition(progress.condition);
         self.learner
             .pause(progress.must_pause_delivery || self.log_writer.is_queue_memory_exhausted());
-        self.learner.step(now, learner::Input::Durable(progress.slot), &mut self.out);
-        self.learner.on_salvaged(now, progress.salvaged_entries, &mut self.out);
+        self.learner.step(now, learner::Input::Durable(progress.slot), &mut self.pending_effects);
+        self.learner.on_salvaged(now, progress.salvaged_entries, &mut self.pending_effects);
         self.reopen_reason = self.reopen_reason.or(progress.reopen_reason);
     }
 
@@ -423,7 +422,7 @@ impl Task {
             self.published.oldest.send_replace(self.tail.oldest());
             self.published.deleted_slot.send_replace(slot);
             let deleted = learner::Input::Deleted(slot, index);
-            self.learner.step(self.shared.clock.now(), deleted, &mut self.out);
+            self.learner.step(self.shared.clock.now(), deleted, &mut self.pending_effects);
         }
     }
 
@@ -439,7 +438,7 @@ impl Task {
     async fn perform_effects(&mut self) {
         let mut sends = Vec::new();
         let mut entries = Vec::new();
-        for effect in std::mem::take(&mut self.out) {
+        for effect in std::mem::take(&mut self.pending_effects) {
             match effect {
                 Effect::Send(outbound) => {
                     notices::push_split_to_fit(outbound, self.notices_bytes_max, &mut sends);
@@ -522,24 +521,24 @@ impl Task {
 
     /// Publishes the highest delivered index, and whether authentication is enabled.
     fn publish_delivered(&self) {
-        if *self.published.demands_users.borrow() != self.are_users_enabled() {
-            self.published.demands_users.send_replace(self.are_users_enabled());
+        if *self.published.are_users_enabled.borrow() != self.are_users_enabled() {
+            self.published.are_users_enabled.send_replace(self.are_users_enabled());
         }
         self.published.delivered.send_replace(self.tail.delivered());
     }
 
     /// Returns whether authentication is enabled, according to the learner's state.
     fn are_users_enabled(&self) -> bool {
-        self.learner.log().is_some_and(|log| log.store().users().is_enabled)
+        self.learner.log().is_some_and(|state_machine| state_machine.store().users().is_enabled)
     }
 
     /// Passes a checkpoint to the log writer, if one is due.
     async fn write_checkpoint_if_due(&mut self) {
-        let Some(log) = self.learner.log() else { return };
+        let Some(state_machine) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
         self.checkpoints.stagger(self.learner.place());
-        if self.checkpoints.begins(log.slot(), every, self.checkpoint_bytes()) {
-            let snapshot = log.snapshot();
+        if self.checkpoints.begins(state_machine.slot(), every, self.checkpoint_bytes()) {
+            let snapshot = state_machine.snapshot();
             self.log_writer.send(LogWrite::Checkpoint(snapshot)).await;
         }
     }
@@ -547,8 +546,10 @@ impl Task {
     /// Returns the size of a checkpoint in bytes. It includes the history, which can be far larger
     /// than the current keys.
     fn checkpoint_bytes(&self) -> u64 {
-        let Some(log) = self.learner.log() else { return 0 };
-        log.store().bytes() + log.store().history_bytes() + log.receipt_bytes()
+        let Some(state_machine) = self.learner.log() else { return 0 };
+        state_machine.store().bytes()
+            + state_machine.store().history_bytes()
+            + state_machine.receipt_bytes()
     }
 
     /// The maximum number of bytes of values in one message.

@@ -19,7 +19,7 @@ pub(super) struct PublishedState {
     pub(super) deleted_slot: Sender<Slot>,
     /// A copy of the key-value store. It serves the watches of client nodes that run an older
     /// release.
-    pub(super) keys: Sender<Option<Store>>,
+    pub(super) store_copy: Sender<Option<Store>>,
     /// Why the learner must not serve reads, or `None` while it may.
     pub(super) fault: Sender<Option<String>>,
     /// Whether the learner has caught up with the cluster at least once.
@@ -29,5 +29,5 @@ pub(super) struct PublishedState {
     /// Whether the learner needs slots that the acceptors have trimmed, and that no learner sends.
     pub(super) stranded: Sender<bool>,
     /// Whether authentication is enabled.
-    pub(super) demands_users: Sender<bool>,
+    pub(super) are_users_enabled: Sender<bool>,
 }

@@ -27,7 +27,7 @@ pub(super) struct WaitingRead {
     /// What is read, and for whom.
     read: Read,
     /// When the read arrived.
-    since: Instant,
+    arrived_at: Instant,
 }
 
 /// What is read, and for whom.
@@ -70,7 +70,7 @@ impl Task {
         } else if reading.linearizable {
             self.queue_for_quorum_round(now, reading.after, Read::Values(reading, asker));
         } else {
-            let waiting = WaitingRead { read: Read::Values(reading, asker), since: now };
+            let waiting = WaitingRead { read: Read::Values(reading, asker), arrived_at: now };
             self.reads.push_stale(reading.after, waiting);
             self.serve_reads_awaiting_delivery();
         }
@@ -91,7 +91,7 @@ impl Task {
         } else if linearizable {
             self.queue_for_quorum_round(now, Index::ZERO, read);
         } else {
-            self.serve_read(WaitingRead { read, since: now });
+            self.serve_read(WaitingRead { read, arrived_at: now });
         }
     }
 
@@ -170,7 +170,7 @@ impl Task {
     pub(super) fn drop_abandoned_reads(&mut self) {
         let now = self.shared.clock.now();
         for input in self.reads.forget(|waiting| waiting.is_abandoned(now)) {
-            self.learner.step(now, input, &mut self.out);
+            self.learner.step(now, input, &mut self.pending_effects);
         }
     }
 
@@ -202,21 +202,21 @@ impl Task {
     /// checked before the acceptors are asked to confirm the read, so that the gateway does not
     /// wait for two confirmations.
     fn is_too_long_for_link(&self, lookup: &Lookup) -> bool {
-        self.learner
-            .log()
-            .is_some_and(|log| !log.store().is_short(lookup, SHORT_RESPONSE_BYTES_MAX))
+        self.learner.log().is_some_and(|state_machine| {
+            !state_machine.store().is_short(lookup, SHORT_RESPONSE_BYTES_MAX)
+        })
     }
 
     /// Asks a quorum of acceptors to confirm that the learner is up to date, and queues `read`. The
     /// read is served after that confirmation, once the index `after` is delivered.
     fn queue_for_quorum_round(&mut self, now: Instant, after: Index, read: Read) {
-        let input = self.reads.push_linearizable(after, WaitingRead { read, since: now });
-        self.learner.step(now, input, &mut self.out);
+        let input = self.reads.push_linearizable(after, WaitingRead { read, arrived_at: now });
+        self.learner.step(now, input, &mut self.pending_effects);
     }
 
     fn serve_read(&mut self, waiting: WaitingRead) {
         if !matches!(waiting.read, Read::Confirmation) {
-            self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
+            self.shared.metrics.read(self.shared.clock.now().since(waiting.arrived_at));
         }
         match waiting.read {
             Read::Confirmation => self.watches.step(hub::Input::Confirmed),
@@ -237,8 +237,10 @@ impl Task {
                 }
             }
             Read::Lookup(lookup, gateway, number) => {
-                let log = self.learner.log().filter(|_| !self.is_too_long_for_link(&lookup));
-                let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
+                let state_machine =
+                    self.learner.log().filter(|_| !self.is_too_long_for_link(&lookup));
+                let found = state_machine
+                    .map(|state_machine| state_machine.store().look_up(&lookup).to_bytes());
                 // Omit a large result, so that the gateway retries over HTTP. Only HTTP responses
                 // have a memory budget for large results.
                 let body = found.filter(|found| found.len() <= SHORT_RESPONSE_BYTES_MAX);
@@ -262,7 +264,7 @@ impl Task {
 
     /// Returns a copy-on-write copy of the key-value store.
     fn store_copy(&self) -> Store {
-        self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
+        self.learner.log().map(|state_machine| state_machine.store().clone()).unwrap_or_default()
     }
 }
 
@@ -272,7 +274,7 @@ impl WaitingRead {
         match &self.read {
             Read::Values(_, Asker::Handler(reply)) => reply.is_closed(),
             Read::Values(_, Asker::Gateway { .. }) | Read::Lookup(..) => {
-                now.since(self.since) > GATEWAY_READ_WAIT_MAX
+                now.since(self.arrived_at) > GATEWAY_READ_WAIT_MAX
             }
             Read::Outcome(_, reply) => reply.is_closed(),
             Read::Store(reply) => reply.is_closed(),

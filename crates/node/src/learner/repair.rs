@@ -34,18 +34,21 @@ impl Task {
     /// the node must stop.
     pub(super) async fn reopen(&mut self, why: ReopenReason, inbox: &mut Inbox) -> Option<()> {
         self.published.loading.send_replace(true);
-        self.published.keys.send_replace(None);
+        self.published.store_copy.send_replace(None);
         self.drop_waiting_reads();
         self.watches.close_all();
         let status = self.learner.status();
         let old_keys = self.learner.begin_install();
-        let reopened = self.log_writer.clone().ask(|reply| LogWrite::Reopen(why, old_keys, reply));
+        let reopened = self
+            .log_writer
+            .clone()
+            .send_and_await_reply(|reply| LogWrite::Reopen(why, old_keys, reply));
         let LoadedState { learner, marker, marks, checkpoints } =
             *self.await_while_loading(reopened, status, inbox).await?;
         self.learner = learner;
         self.catch_up_marker = marker;
         self.checkpoints = checkpoints;
-        self.out.clear();
+        self.pending_effects.clear();
         self.initialize(marks);
         self.set_peers();
         self.published.loading.send_replace(false);

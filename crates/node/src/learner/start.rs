@@ -47,7 +47,7 @@ pub fn start(
         epoch: None,
         catch_up_marker: marker,
         learner,
-        out: Vec::new(),
+        pending_effects: Vec::new(),
         log_writer,
         log_positions: Marks::default(),
         tail: Tail::after(Index::ZERO),
@@ -97,7 +97,11 @@ impl Task {
         self.epoch = self.learner.epoch();
         self.log_positions = Marks::default();
         self.tail = Tail::after(self.learner.status().delivered_index);
-        let gaps = self.learner.log().map(|log| log.gaps().clone()).unwrap_or_default();
+        let gaps = self
+            .learner
+            .log()
+            .map(|state_machine| state_machine.gaps().clone())
+            .unwrap_or_default();
         self.tail.set_gaps(gaps.clone());
         self.published.gaps.send_replace(gaps);
         self.published.caught_up.send_replace(self.learner.has_caught_up());
@@ -115,7 +119,7 @@ impl Task {
             oldest: self.published.oldest.subscribe(),
             gaps: self.published.gaps.subscribe(),
             deleted: self.published.deleted_slot.subscribe(),
-            keys: self.published.keys.clone(),
+            keys: self.published.store_copy.clone(),
             loading: self.published.loading.subscribe(),
             reader: self.reader.clone(),
             fault: self.published.fault.subscribe(),
@@ -125,7 +129,7 @@ impl Task {
             log_search_permit: Arc::new(Semaphore::new(1)),
             reading: self.log_read_permits.clone(),
             stranded: self.published.stranded.subscribe(),
-            demands_users: self.published.demands_users.subscribe(),
+            demands_users: self.published.are_users_enabled.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),

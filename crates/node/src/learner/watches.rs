@@ -42,7 +42,7 @@ pub(super) struct Watches {
     /// The state machine that tracks the watches, and decides which events each one gets.
     hub: Hub,
     /// The effects that `hub` has produced, and that are not carried out yet.
-    out: Vec<Effect>,
+    pending_effects: Vec<Effect>,
     /// The open channels to client nodes.
     channels: BTreeMap<ChannelId, ChannelSender>,
     /// The id of the channel that was opened last.
@@ -65,7 +65,7 @@ impl Watches {
         let hub = Hub::new(Settings::new(encoded_len));
         Self {
             hub,
-            out: Vec::new(),
+            pending_effects: Vec::new(),
             channels: BTreeMap::new(),
             last_channel_id: ChannelId(0),
             needs_long_turn: false,
@@ -74,7 +74,7 @@ impl Watches {
 
     /// Passes `input` to the hub, which serves the watches, and collects its effects.
     pub(super) fn step(&mut self, input: Input) {
-        self.hub.step(input, &mut self.out);
+        self.hub.step(input, &mut self.pending_effects);
     }
 
     /// Opens a channel, unless there are too many.
@@ -104,7 +104,7 @@ impl Watches {
     /// wants a quorum of acceptors to confirm that the learner is up to date.
     fn flush_channels(&mut self) -> bool {
         let mut wants_round = false;
-        for effect in self.out.drain(..) {
+        for effect in self.pending_effects.drain(..) {
             match effect {
                 Effect::Confirm => wants_round = true,
                 Effect::Send(id, message) => {
@@ -121,7 +121,7 @@ impl Watches {
                 to.try_send(mem::take(turn)).is_ok()
             };
             if !is_open {
-                self.hub.step(Input::Disconnected(id), &mut self.out);
+                self.hub.step(Input::Disconnected(id), &mut self.pending_effects);
             }
             is_open
         });
@@ -144,8 +144,12 @@ impl Task {
             return false;
         }
         watches.hub.tick(now);
-        watches.needs_long_turn = self.learner.log().is_some_and(|log| {
-            watches.hub.flush_within(changes_max, log.store(), &mut watches.out)
+        watches.needs_long_turn = self.learner.log().is_some_and(|state_machine| {
+            watches.hub.flush_within(
+                changes_max,
+                state_machine.store(),
+                &mut watches.pending_effects,
+            )
         });
         let wants_round = watches.flush_channels();
         if wants_round {

@@ -30,9 +30,9 @@ pub struct CapacityGauges {
     /// One gauge for each entry of `STORE_GAUGES`, in the same order.
     store: [Gauge; STORE_GAUGES.len()],
     /// The free disk space, in bytes.
-    disk_free: Gauge,
+    disk_free_bytes: Gauge,
     /// The size of the disk, in bytes.
-    disk_size: Gauge,
+    disk_size_bytes: Gauge,
     /// The memory that the process may use, in bytes.
     memory: Gauge,
 }
@@ -42,11 +42,15 @@ impl CapacityGauges {
         for ((name, help, _), gauge) in STORE_GAUGES.into_iter().zip(&self.store) {
             registry.register(name, help, gauge.clone());
         }
-        registry.register("disk_free_bytes", "Free bytes of the disk", self.disk_free.clone());
+        registry.register(
+            "disk_free_bytes",
+            "Free bytes of the disk",
+            self.disk_free_bytes.clone(),
+        );
         registry.register(
             "disk_size_bytes",
             "Used plus free bytes of the disk",
-            self.disk_size.clone(),
+            self.disk_size_bytes.clone(),
         );
         registry.register("memory_bytes_max", "Memory that the node may use", self.memory.clone());
     }
@@ -60,14 +64,15 @@ impl CapacityGauges {
 
     /// Sets the gauges of the disk and the memory.
     pub(crate) fn set_disk_and_memory(&self, disk: Disk, memory_bytes: u64) {
-        self.disk_free.set(disk.free_bytes);
-        self.disk_size.set(disk.size_bytes);
+        self.disk_free_bytes.set(disk.free_bytes);
+        self.disk_size_bytes.set(disk.size_bytes);
         self.memory.set(memory_bytes);
     }
 
     /// Returns the last measurement of the disk and the memory.
     pub(crate) fn disk_and_memory(&self) -> Capacity {
-        let disk = Disk { free_bytes: self.disk_free.get(), size_bytes: self.disk_size.get() };
+        let disk =
+            Disk { free_bytes: self.disk_free_bytes.get(), size_bytes: self.disk_size_bytes.get() };
         Capacity {
             keys: None,
             disk: Some(disk).filter(|disk| disk.size_bytes > 0),

@@ -32,7 +32,7 @@ impl DurationHistogram {
     }
 
     pub(super) fn observe(&self, seconds: f64) {
-        let mut counts = self.counts();
+        let mut counts = self.lock_counts();
         counts.sum += seconds;
         if let Some((_, count)) = counts.buckets.iter_mut().find(|(bound, _)| seconds <= *bound) {
             *count += 1;
@@ -47,17 +47,17 @@ impl DurationHistogram {
             total += count;
             (bound.is_finite().then_some(bound), total)
         };
-        self.counts().buckets.iter().map(up_to).collect()
+        self.lock_counts().buckets.iter().map(up_to).collect()
     }
 
-    fn counts(&self) -> MutexGuard<'_, BucketCounts> {
+    fn lock_counts(&self) -> MutexGuard<'_, BucketCounts> {
         self.0.lock()
     }
 }
 
 impl EncodeMetric for DurationHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let counts = self.counts();
+        let counts = self.lock_counts();
         let count = counts.buckets.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(counts.sum, count, &counts.buckets, None)
     }

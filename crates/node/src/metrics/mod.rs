@@ -208,15 +208,15 @@ pub struct Gauges {
     /// How many processes are refused because they claim the id of an existing node.
     duplicate_processes: Gauge,
     /// The number of acceptors. Only the leader reports it.
-    acceptors: Gauge,
+    acceptor_count: Gauge,
     /// How many acceptors do not vote, or do not respond to the leader.
     acceptors_missing: Gauge,
     /// The length of each queue, by the queue's name.
     queue_depths: Family<QueueLabels, Gauge>,
     /// How many other nodes gossip knows.
-    members: Gauge,
+    known_peer_count: Gauge,
     /// How many of the other nodes are up, according to gossip.
-    members_alive: Gauge,
+    alive_peer_count: Gauge,
     /// For each other configured node, whether it is up: 1 or 0.
     nodes_alive: Family<NameLabels, Gauge>,
 }
@@ -454,8 +454,8 @@ impl Metrics {
 
     /// Sets how many nodes gossip knows, and how many of them are up.
     pub fn members(&self, alive: usize, all: usize) {
-        set_gauge(&self.gauges.members_alive, alive);
-        set_gauge(&self.gauges.members, all);
+        set_gauge(&self.gauges.alive_peer_count, alive);
+        set_gauge(&self.gauges.known_peer_count, all);
     }
 
     /// Sets, for each other configured node by name, whether it is up.
@@ -470,7 +470,7 @@ impl Metrics {
     /// Sets the total number of acceptors, and how many of them do not vote or do not respond. Only
     /// the leader reports these numbers: both are 0 on every other node.
     pub fn acceptors(&self, all: usize, missing: usize) {
-        set_gauge(&self.gauges.acceptors, all);
+        set_gauge(&self.gauges.acceptor_count, all);
         set_gauge(&self.gauges.acceptors_missing, missing);
     }
 
@@ -628,7 +628,7 @@ impl Gauges {
         registry.register(
             "acceptors",
             "Number of acceptors, reported only by the leader",
-            self.acceptors.clone(),
+            self.acceptor_count.clone(),
         );
         registry.register(
             "acceptors_missing",
@@ -636,8 +636,8 @@ impl Gauges {
             self.acceptors_missing.clone(),
         );
         registry.register("queue_depth", "Length of each queue", self.queue_depths.clone());
-        registry.register("gossip_members", "Other nodes known", self.members.clone());
-        let alive = self.members_alive.clone();
+        registry.register("gossip_members", "Other nodes known", self.known_peer_count.clone());
+        let alive = self.alive_peer_count.clone();
         registry.register("gossip_members_alive", "Other nodes that are up", alive);
         let nodes = self.nodes_alive.clone();
         registry.register("gossip_node_alive", "Whether a configured node is up", nodes);

@@ -95,7 +95,7 @@ impl Entry {
                 } else {
                     None
                 },
-                values: written.as_ref().map(|it| it.values),
+                values: written.as_ref().map(|it| it.value_count),
                 revision: written
                     .as_ref()
                     .and_then(|writes| Some(writes.keys.as_ref()?.revision.get())),
@@ -120,7 +120,7 @@ impl Entry {
     fn text(&self, event: &Event, written: Option<&SlotWrites>) -> String {
         let described = event.describe(&self.names);
         match (written, event.slot()) {
-            (Some(SlotWrites { values: 0, keys: Some(keys) }), Some(slot)) => {
+            (Some(SlotWrites { value_count: 0, keys: Some(keys) }), Some(slot)) => {
                 format!("delivers slot {slot}: {keys}")
             }
             (Some(SlotWrites { keys: Some(keys), .. }), _) => format!("{described}, and {keys}"),
@@ -251,7 +251,7 @@ impl Ring {
         self.event(Event::Learned { ballot, slot });
         let event = Event::Delivered { slot, ballot, index };
         trace!(kind = event.kind(), "{event}");
-        self.push(Content::Protocol(event, Some(SlotWrites::by(delivered))));
+        self.push(Content::Protocol(event, Some(SlotWrites::from_delivered(delivered))));
     }
 
     /// Inspects a request to an acceptor. If the request proposes a slot that only advances the

@@ -13,7 +13,7 @@ const SHOWN_KEY_BYTES_MAX: usize = 48;
 #[derive(Debug, Clone)]
 pub(super) struct SlotWrites {
     /// How many values the slot has appended to the list.
-    pub(super) values: u64,
+    pub(super) value_count: u64,
     /// The slot's changes to the key-value store, or `None` if it has changed no key.
     pub(super) keys: Option<Box<ChangedKeys>>,
 }
@@ -34,8 +34,8 @@ pub(super) struct ChangedKeys {
 
 impl SlotWrites {
     /// Summarizes what the `delivered` slot has written.
-    pub(super) fn by(delivered: &Delivered) -> Self {
-        let values = delivered.last_index.next().beyond(delivered.first_index);
+    pub(super) fn from_delivered(delivered: &Delivered) -> Self {
+        let value_count = delivered.last_index.next().beyond(delivered.first_index);
         let keys = || {
             let first = &delivered.changes.iter().find_map(|changes| changes.events.first())?.entry;
             Some(Box::new(ChangedKeys {
@@ -51,7 +51,7 @@ impl SlotWrites {
                 is_first_change_deletion: first.is_deletion(),
             }))
         };
-        Self { values, keys: keys() }
+        Self { value_count, keys: keys() }
     }
 }
 

@@ -58,13 +58,13 @@ impl LinkTransport {
         // share the new connection, instead of each opening its own.
         let mut route_state = route.lock().await;
         let Some(trunk) = route_state.trunk.upgrade().filter(|trunk| trunk.is_open()) else {
-            if route_state.is_older_release {
+            if route_state.is_peer_older_release {
                 drop(route_state);
                 drop(route);
                 return dial_new().await;
             }
             let carrier = dial_new().await?;
-            route_state.is_older_release = carrier.trunk().is_none();
+            route_state.is_peer_older_release = carrier.trunk().is_none();
             route_state.trunk = carrier.trunk().map(Arc::downgrade).unwrap_or_default();
             return Ok(carrier);
         };
@@ -102,7 +102,7 @@ impl LinkTransport {
     }
 
     /// Returns the incarnation of the process at the other end, and its TLS details.
-    pub(super) fn peer(&self) -> (Incarnation, Option<&Secured>) {
+    pub(super) fn peer_incarnation_and_tls(&self) -> (Incarnation, Option<&Secured>) {
         match self {
             Self::Shared(LinkSender { trunk, .. }) => {
                 (trunk.peer.incarnation, trunk.secured.as_ref())

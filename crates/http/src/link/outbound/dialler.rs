@@ -82,16 +82,16 @@ impl Dialler {
             );
             let has_failed = dialled.is_err();
             match dialled {
-                Ok(carrier) => {
+                Ok(transport) => {
                     let linked_at = Instant::now();
-                    let (incarnation, _) = carrier.peer();
+                    let (incarnation, _) = transport.peer_incarnation_and_tls();
                     self.duplicates.record_responding_process(
                         self.node,
                         incarnation,
                         address.clone(),
                         requested_at,
                     );
-                    self.run_link(Arc::new(carrier), &address).await;
+                    self.run_link(Arc::new(transport), &address).await;
                     self.duplicates.on_link_down(self.node, incarnation);
                     // Reset the backoff only if the link stayed up for a while. A peer that accepts
                     // links and drops them at once is dialled with growing pauses.
@@ -148,27 +148,27 @@ impl Dialler {
     }
 
     /// Reports the link as up, runs it until it ends, and then reports it as down.
-    async fn run_link(&mut self, carrier: Arc<LinkTransport>, address: &Address) {
+    async fn run_link(&mut self, transport: Arc<LinkTransport>, address: &Address) {
         let node = self.node;
-        let format = carrier.format();
-        let (incarnation, secured) = carrier.peer();
+        let format = transport.format();
+        let (incarnation, secured) = transport.peer_incarnation_and_tls();
         let (address, _) = self.config.listed.locate(address);
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_format_peer_count.fetch_add(is_old, Ordering::Relaxed);
-        self.current_transport.set(Some(carrier.clone()));
+        self.current_transport.set(Some(transport.clone()));
         self.last_logged_error = None;
         let name = self.config.names.of(node);
         info!(%node, %name, %address, "outbound link is up");
         self.report_event(LinkEvent::OutboundUp(node)).await;
         let end = tokio::select! {
             biased;
-            end = carrier.run(&self.stop) => end,
+            end = transport.run(&self.stop) => end,
             outdated = self.config.tls.until_outdated(secured) => DownReason::Outdated(outdated),
             () = PollOnWake::new(self.until_peer_moved(incarnation)) => DownReason::Moved,
         };
         self.current_transport.set(None);
         self.old_format_peer_count.fetch_sub(is_old, Ordering::Relaxed);
-        match (&*carrier, &end) {
+        match (&*transport, &end) {
             (LinkTransport::Dedicated(connection, ..), _) => connection.close(),
             // The shared connection leads to the wrong process, or its TLS session is no longer
             // acceptable. Close the whole connection, so that the next link does not reuse it.
@@ -186,19 +186,24 @@ impl Dialler {
     }
 
     /// Completes when the peer has been replaced: another process calls with the peer's id, and the
-    /// process `linked` no longer responds at the peer's address.
+    /// process `linked_incarnation` no longer responds at the peer's address.
     ///
     /// The old link does not always break in that situation. The address may have changed, its name
     /// may resolve to another machine, or the machine may have died without closing the connection.
-    async fn until_peer_moved(&self, linked: Incarnation) {
+    async fn until_peer_moved(&self, linked_incarnation: Incarnation) {
         let Self { node, config, duplicates, .. } = self;
         loop {
             duplicates.until_address_check_needed(*node).await;
             let address = self.address.borrow().clone();
             let requested_at = Instant::now();
             match query_identity(*node, &address, config).await {
-                Ok(peer) if peer.incarnation == linked => {
-                    duplicates.record_responding_process(*node, linked, address, requested_at);
+                Ok(peer) if peer.incarnation == linked_incarnation => {
+                    duplicates.record_responding_process(
+                        *node,
+                        linked_incarnation,
+                        address,
+                        requested_at,
+                    );
                 }
                 Ok(_) => return,
                 // A proxy may not forward the identity query. In that case drop the link, and let

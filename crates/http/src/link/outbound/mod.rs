@@ -126,8 +126,8 @@ struct DiallerHandle {
 struct CurrentTransport(Arc<RwLock<Option<Arc<LinkTransport>>>>);
 
 impl CurrentTransport {
-    fn set(&self, connection: Option<Arc<LinkTransport>>) {
-        *self.0.write() = connection;
+    fn set(&self, transport: Option<Arc<LinkTransport>>) {
+        *self.0.write() = transport;
     }
 
     fn get(&self) -> Option<Arc<LinkTransport>> {
@@ -135,7 +135,7 @@ impl CurrentTransport {
     }
 
     fn is_open(&self) -> bool {
-        self.get().is_some_and(|connection| !connection.is_closed())
+        self.get().is_some_and(|transport| !transport.is_closed())
     }
 }
 
@@ -313,14 +313,14 @@ impl Links {
         peers
             .values()
             .filter_map(|peer| peer.current_transport.get())
-            .any(|carrier| carrier.trunk().is_none())
+            .any(|transport| transport.trunk().is_none())
     }
 
     /// Returns the highest format version that `node` can read, or `None` if there is no link to
     /// it.
     #[must_use]
     pub fn format_of(&self, node: NodeId) -> Option<FormatVersion> {
-        self.transport_to(node).ok().map(|connection| connection.format())
+        self.transport_to(node).ok().map(|transport| transport.format())
     }
 
     /// Returns whether the link to `node` is up and accepts frames.

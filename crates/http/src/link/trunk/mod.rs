@@ -61,7 +61,7 @@ pub(super) struct DialState {
     pub(super) trunk: Weak<Trunk>,
     /// Whether the peer runs an older release, which cannot share a connection among links. If so,
     /// each link dials at once, instead of waiting for another link's connection.
-    pub(super) is_older_release: bool,
+    pub(super) is_peer_older_release: bool,
 }
 
 /// The progress of the frame that a connection is receiving in pieces, if any: when the frame began

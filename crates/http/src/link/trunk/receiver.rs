@@ -83,7 +83,7 @@ impl ConnectionInfo {
 pub(in crate::link) struct LinkReceiver {
     link: u32,
     received_frames: Arc<NotifyingMutex<ReceivedFrames>>,
-    replies: Arc<RecordsToDialler>,
+    records_to_dialler: Arc<RecordsToDialler>,
     /// The bytes that were consumed but not yet reported to the sender. Reporting them frees space
     /// in the sender's flow-control window.
     unreported_credit_bytes: usize,
@@ -129,7 +129,7 @@ struct TrunkReceiver {
     /// The queue of received frames for each open link, by link id.
     links: BTreeMap<u32, Arc<NotifyingMutex<ReceivedFrames>>>,
     /// The control records to send back to the dialling end.
-    replies: Arc<RecordsToDialler>,
+    records_to_dialler: Arc<RecordsToDialler>,
     /// Publishes the progress of a long frame that is arriving in pieces.
     long_frame_progress: Arc<LongFrameProgress>,
     /// The maximum total `window_cost`, in bytes, of the frames queued for a link. It allows for a
@@ -158,21 +158,21 @@ pub(in crate::link) fn spawn_trunk_receiver(
         caller,
         assembler: FrameAssembler::new(config.frame_bytes_max),
         links: BTreeMap::new(),
-        replies: Arc::new(RecordsToDialler { checks, ..RecordsToDialler::default() }),
+        records_to_dialler: Arc::new(RecordsToDialler { checks, ..RecordsToDialler::default() }),
         long_frame_progress: progress,
         queued_bytes_per_link_max: 2 * LINK_WINDOW_BYTES + config.frame_bytes_max,
     };
     let first = receiver.add_link(0);
-    let replies = receiver.replies.clone();
+    let records_to_dialler = receiver.records_to_dialler.clone();
     // The task is not tracked by any node, because the connection serves all nodes of this process.
     // It exits when the dialler closes the connection, after dropping its last link.
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
         let write_and_monitor = PollOnWake::new(async {
-            let send_alive = || replies.send(kind::ALIVE, 0, &[]);
+            let send_alive = || records_to_dialler.queue_record(kind::ALIVE, 0, &[]);
             tokio::select! {
-                ended = replies.write(writing) => ended,
-                silent = replies.liveness.until_silent(checks, send_alive) => Err(silent),
+                ended = records_to_dialler.write(writing) => ended,
+                error = records_to_dialler.liveness.until_silent(checks, send_alive) => Err(error),
                 outdated = tls.until_outdated(secured.as_ref()) => Err(io::Error::other(outdated)),
             }
         });
@@ -197,7 +197,7 @@ pub(in crate::link) fn spawn_trunk_receiver(
 
 impl RecordsToDialler {
     /// Queues a control record for the dialling end.
-    fn send(&self, kind: u8, link: u32, body: &[u8]) {
+    fn queue_record(&self, kind: u8, link: u32, body: &[u8]) {
         self.records.modify_and_notify(|out| self.checks.put_record(out, kind, link, &[body]));
     }
 
@@ -218,9 +218,9 @@ impl TrunkReceiver {
     async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
         // When the current long frame began to arrive, if there is one.
         let mut began = None;
-        let checks = self.replies.checks;
+        let checks = self.records_to_dialler.checks;
         loop {
-            self.replies.liveness.on_read();
+            self.records_to_dialler.liveness.on_read();
             while let Some(Record { kind, link, body }) = checks.take_record(&mut buffer)? {
                 match kind {
                     kind::ALIVE => {}
@@ -247,7 +247,7 @@ impl TrunkReceiver {
                         if stream.read_buf(&mut rest).await? == 0 {
                             return Ok(());
                         }
-                        self.replies.liveness.on_read();
+                        self.records_to_dialler.liveness.on_read();
                         *self.long_frame_progress.lock() = Some((began, Instant::now()));
                     }
                     continue;
@@ -271,7 +271,7 @@ impl TrunkReceiver {
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
         // A peer that keeps opening links without reading the replies would make this buffer grow
         // without limit.
-        let is_flooding = self.replies.records.content.lock().len() > LINK_WINDOW_BYTES;
+        let is_flooding = self.records_to_dialler.records.content.lock().len() > LINK_WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_PER_TRUNK_MAX || self.links.contains_key(&link)
         {
             return Err(invalid_data_error("the peer opens too many links"));
@@ -292,7 +292,7 @@ impl TrunkReceiver {
                 }
             }
         };
-        self.replies.send(reply, link, &[]);
+        self.records_to_dialler.queue_record(reply, link, &[]);
         Ok(())
     }
 
@@ -307,7 +307,7 @@ impl TrunkReceiver {
         LinkReceiver {
             link,
             received_frames: arrived,
-            replies: self.replies.clone(),
+            records_to_dialler: self.records_to_dialler.clone(),
             unreported_credit_bytes: 0,
         }
     }
@@ -339,7 +339,7 @@ impl LinkReceiver {
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.unreported_credit_bytes >= LINK_WINDOW_BYTES / 4 {
             let credit = encode_u32(std::mem::take(&mut self.unreported_credit_bytes));
-            self.replies.send(kind::CREDIT, self.link, &credit);
+            self.records_to_dialler.queue_record(kind::CREDIT, self.link, &credit);
         }
         loop {
             {
@@ -362,7 +362,7 @@ impl Drop for LinkReceiver {
         // Send CLOSE only if the dialler has not closed the link itself. If the dialler's process
         // has exited, a write would provoke a TCP reset, which discards the dialler's last frames.
         if !std::mem::replace(&mut *self.received_frames.content.lock(), ended).has_ended {
-            self.replies.send(kind::CLOSE, self.link, &[]);
+            self.records_to_dialler.queue_record(kind::CLOSE, self.link, &[]);
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Share {
     /// The per-caller accounts, from which the bytes are subtracted on drop.
     shares: &'static Shares,
     /// The caller to which the bytes are charged.
-    holder: QuotaOwner,
+    quota_owner: QuotaOwner,
     /// Holds the bytes in the memory budget.
     permit: Permit,
 }
@@ -42,16 +42,16 @@ impl Shares {
         Self { budget, bytes_by_caller: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Takes `bytes` for `holder`, unless that leaves too little for the others.
-    pub(super) fn try_take(&'static self, holder: &QuotaOwner, bytes: usize) -> Option<Share> {
+    /// Takes `bytes` for `quota_owner`, unless that leaves too little for the others.
+    pub(super) fn try_take(&'static self, quota_owner: &QuotaOwner, bytes: usize) -> Option<Share> {
         let mut held_by_caller = self.bytes_by_caller.lock();
         let permit = self.budget.try_take(bytes)?;
-        let held = held_by_caller.get(holder).unwrap_or(&0) + permit.bytes();
+        let held = held_by_caller.get(quota_owner).unwrap_or(&0) + permit.bytes();
         if held > HELD_BYTES_PER_FREE_BYTE_MAX * self.budget.free_bytes() {
             return None;
         }
-        held_by_caller.insert(holder.clone(), held);
-        Some(Share { shares: self, holder: holder.clone(), permit })
+        held_by_caller.insert(quota_owner.clone(), held);
+        Some(Share { shares: self, quota_owner: quota_owner.clone(), permit })
     }
 
     /// Returns the caller that holds the most bytes, and that number of bytes.
@@ -60,17 +60,17 @@ impl Shares {
             .lock()
             .iter()
             .max_by_key(|(_, held)| *held)
-            .map(|(holder, held)| (holder.to_string(), *held))
+            .map(|(quota_owner, held)| (quota_owner.to_string(), *held))
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         let mut held_by_caller = self.shares.bytes_by_caller.lock();
-        let Some(held) = held_by_caller.get_mut(&self.holder) else { return };
+        let Some(held) = held_by_caller.get_mut(&self.quota_owner) else { return };
         *held -= self.permit.bytes();
         if *held == 0 {
-            held_by_caller.remove(&self.holder);
+            held_by_caller.remove(&self.quota_owner);
         }
     }
 }

@@ -41,7 +41,7 @@ pub struct WatchStream {
     /// The notifications that the watch task has queued for this stream's caller.
     queue: Arc<NoticeQueue>,
     /// The caller to which the memory of this stream and its watches is charged.
-    holder: QuotaOwner,
+    quota_owner: QuotaOwner,
     /// The memory permit of each watch, by watch number. It is held until the caller takes the
     /// watch's last notice.
     watch_permits: BTreeMap<u64, Share>,
@@ -123,20 +123,20 @@ impl KvClient {
     /// When the caller's share of the memory is used up.
     #[doc(hidden)]
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
-        let holder = Origin::current()
+        let quota_owner = Origin::current()
             .map_or(QuotaOwner::Nodes, |origin| QuotaOwner::of(&origin.caller, origin.address));
-        let permit = take_watch_memory(&holder, STREAM_OVERHEAD_BYTES)?;
+        let permit = take_watch_memory(&quota_owner, STREAM_OVERHEAD_BYTES)?;
         let id = StreamId(self.feed.0.last_stream_id.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
             id,
             requests: self.feed.request_queue_starting_task(self).clone(),
             queue: Arc::default(),
-            holder,
+            quota_owner,
             watch_permits: BTreeMap::new(),
             last_watch_number: 0,
             permit: Some(permit),
         };
-        stream.send(Request::Open { id, needs_leader, queue: stream.queue.clone() });
+        stream.send_request(Request::Open { id, needs_leader, queue: stream.queue.clone() });
         Ok(stream)
     }
 
@@ -178,26 +178,26 @@ impl WatchStream {
                 (KeyRange::Between(copy(first), copy(end)), first.len() + end.len())
             }
         };
-        let permit = take_watch_memory(&self.holder, WATCH_OVERHEAD_BYTES + bytes)?;
+        let permit = take_watch_memory(&self.quota_owner, WATCH_OVERHEAD_BYTES + bytes)?;
         self.last_watch_number += 1;
         self.watch_permits.insert(self.last_watch_number, permit);
         self.queue.state.lock().watch_count = self.watch_permits.len();
         let id = WatchId { stream: self.id, number: self.last_watch_number };
         let watch = Watch { keys, ..*watch };
-        self.send(Request::Input(Input::Create { id, watch, from, quiet }));
+        self.send_request(Request::Input(Input::Create { id, watch, from, quiet }));
         Ok(id.number)
     }
 
     /// Cancels the watch `number`. Call this at most once for each watch.
     pub fn cancel(&self, number: u64) {
-        self.send(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
+        self.send_request(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
     }
 
     /// Requests a [`Notice::Progress`], which reports the revision that the stream's watches have
     /// reached. Does nothing if such a request is already queued.
     pub fn ask_progress(&self) {
         if !mem::replace(&mut self.queue.state.lock().is_progress_requested, true) {
-            self.send(Request::AskProgress(self.id));
+            self.send_request(Request::AskProgress(self.id));
         }
     }
 
@@ -221,7 +221,7 @@ impl WatchStream {
         }
     }
 
-    fn send(&self, request: Request) {
+    fn send_request(&self, request: Request) {
         send_to_watch_task(&self.requests, request);
     }
 }
@@ -229,7 +229,7 @@ impl WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         let permits = mem::take(&mut self.watch_permits).into_values().chain(self.permit.take());
-        self.send(Request::Close(self.id, permits.collect()));
+        self.send_request(Request::Close(self.id, permits.collect()));
     }
 }
 
@@ -354,6 +354,6 @@ fn send_to_watch_task(to: &mpsc::Sender<Request>, request: Request) {
     assert!(!is_full, "the budget for watches limits their requests");
 }
 
-fn take_watch_memory(holder: &QuotaOwner, bytes: usize) -> Result<Share, CallError> {
-    Shares::of_watches().try_take(holder, bytes).ok_or(CallError::TooManyWatches)
+fn take_watch_memory(quota_owner: &QuotaOwner, bytes: usize) -> Result<Share, CallError> {
+    Shares::of_watches().try_take(quota_owner, bytes).ok_or(CallError::TooManyWatches)
 }

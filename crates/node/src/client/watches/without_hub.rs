@@ -43,7 +43,7 @@ struct EmulatedHub {
     /// The local copy of the learner's most recent changes.
     mirror: Mirror,
     /// The effects that `hub` has produced, and that have not been carried out yet.
-    out: Vec<Effect>,
+    pending_effects: Vec<Effect>,
     /// The messages of each watch stream that must wait until older changes have been fetched from
     /// the learner.
     held_back_messages: BTreeMap<StreamId, Vec<ToHub>>,
@@ -114,12 +114,12 @@ impl EmulatedHub {
     /// Creates the emulation, with a local copy of changes that begins after `revision`.
     fn after(revision: Revision) -> Self {
         let mut hub = Hub::new(Settings::new(encoded_len));
-        let mut out = Vec::new();
-        hub.step(Input::Connected(ONLY_CHANNEL), &mut out);
+        let mut pending_effects = Vec::new();
+        hub.step(Input::Connected(ONLY_CHANNEL), &mut pending_effects);
         Self {
             hub,
             mirror: mirror_after(revision),
-            out,
+            pending_effects,
             held_back_messages: BTreeMap::new(),
             is_backfill_exhausted: false,
             revision_to_confirm: None,
@@ -130,7 +130,7 @@ impl EmulatedHub {
     /// watches. Drops the changes that the learner has compacted.
     fn on_changes(&mut self, events: &Events, compacted: Revision) {
         for changes in self.mirror.extend(&events.events, events.next.previous()) {
-            self.hub.step(Input::Applied(changes), &mut self.out);
+            self.hub.step(Input::Applied(changes), &mut self.pending_effects);
         }
         self.mirror.compact(compacted);
     }
@@ -147,7 +147,7 @@ impl EmulatedHub {
         if must_wait || self.start_before_mirror(&message).is_some() {
             self.held_back_messages.entry(message.stream()).or_default().push(message);
         } else {
-            self.hub.step(Input::Received(ONLY_CHANNEL, message), &mut self.out);
+            self.hub.step(Input::Received(ONLY_CHANNEL, message), &mut self.pending_effects);
         }
     }
 
@@ -182,12 +182,12 @@ impl EmulatedHub {
     /// `true` if the state machine needs a quorum read, to confirm that it has seen all changes.
     fn run_hub(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
         if self.revision_to_confirm.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
-            self.hub.step(Input::Confirmed, &mut self.out);
+            self.hub.step(Input::Confirmed, &mut self.pending_effects);
         }
         self.hub.tick(now);
-        self.hub.flush(&self.mirror, &mut self.out);
-        let wants_round = self.out.contains(&Effect::Confirm);
-        let messages = self.out.drain(..).filter_map(|effect| match effect {
+        self.hub.flush(&self.mirror, &mut self.pending_effects);
+        let wants_round = self.pending_effects.contains(&Effect::Confirm);
+        let messages = self.pending_effects.drain(..).filter_map(|effect| match effect {
             Effect::Send(_, message) => Some(message),
             Effect::Confirm => None,
         });

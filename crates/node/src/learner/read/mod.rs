@@ -89,7 +89,7 @@ impl Plan {
         let mut values = Vec::new();
         let mut bytes = 0;
         for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
-            bytes += text.bytes_of(value.value.len());
+            bytes += text.estimated_text_bytes(value.value.len());
             if bytes > SHORT_RESPONSE_BYTES_MAX {
                 return None;
             }

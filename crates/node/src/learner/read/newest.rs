@@ -42,7 +42,7 @@ pub(super) struct NewestValuesSearch {
 #[derive(Debug)]
 pub(super) struct LogSectionValues<'a> {
     /// The search to which these values will be added.
-    newest: &'a mut NewestValuesSearch,
+    search: &'a mut NewestValuesSearch,
     /// The matching values of this section of the log, oldest first.
     values: VecDeque<ValueAt>,
     /// The total size of `values`.
@@ -61,7 +61,7 @@ impl NewestValuesSearch {
         &mut self,
         read: impl FnOnce(&mut LogSectionValues<'_>) -> T,
     ) -> T {
-        let mut section = LogSectionValues { newest: self, values: VecDeque::new(), bytes: 0 };
+        let mut section = LogSectionValues { search: self, values: VecDeque::new(), bytes: 0 };
         let done = read(&mut section);
         let LogSectionValues { mut values, bytes, .. } = section;
         values.append(&mut self.values);
@@ -76,8 +76,8 @@ impl NewestValuesSearch {
 impl LogSectionValues<'_> {
     /// Adds the matching values of `entry`, and drops the oldest values that exceed the limits.
     pub(super) fn add_matching_values(&mut self, entry: &StoredEntry) {
-        let Wanted { from, origin, count_max, bytes_max } = self.newest.wanted;
-        self.newest.scanned_log_bytes += entry.batch.len();
+        let Wanted { from, origin, count_max, bytes_max } = self.search.wanted;
+        self.search.scanned_log_bytes += entry.batch.len();
         for value in entry.values() {
             if value.index < from || origin.is_some_and(|origin| origin != value.origin) {
                 continue;
@@ -85,13 +85,13 @@ impl LogSectionValues<'_> {
             self.bytes += value.value.len();
             // Copy the value, because a slice would pin its entire batch.
             self.values.push_back(ValueAt { value: Bytes::copy_from_slice(&value.value), ..value });
-            while self.newest.values.len() + self.values.len() > count_max
-                || (self.newest.bytes + self.bytes > bytes_max
-                    && self.newest.values.len() + self.values.len() > 1)
+            while self.search.values.len() + self.values.len() > count_max
+                || (self.search.bytes + self.bytes > bytes_max
+                    && self.search.values.len() + self.values.len() > 1)
             {
                 let Some(oldest) = self.values.pop_front() else { break };
                 self.bytes -= oldest.value.len();
-                self.newest.has_reached_limit = true;
+                self.search.has_reached_limit = true;
             }
         }
     }

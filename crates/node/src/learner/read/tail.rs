@@ -255,14 +255,14 @@ pub(super) mod tests {
 
     #[test]
     fn a_response_ends_before_a_gap_and_cannot_begin_in_one() {
-        let mut log = StateMachine::new(LogLimits {
+        let mut state_machine = StateMachine::new(LogLimits {
             idempotency_window: 1,
             session_window: 1,
             sessions_max: 1,
         });
         let skip = Command { operation: Operation::Skip { to: Index::new(6) }, ..command(1) };
         let ballot = entry(1).delivered.ballot;
-        let skipped = log.deliver(Slot::FIRST, ballot, Batch::of(&[skip])).unwrap();
+        let skipped = state_machine.deliver(Slot::FIRST, ballot, Batch::of(&[skip])).unwrap();
         let mut tail = Tail::after(Index::ZERO);
         tail.push(&Entry { delivered: skipped, at_ms: 0 });
         // The learner may serve a read after the skipped indices, before the next value is

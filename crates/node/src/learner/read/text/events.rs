@@ -33,7 +33,7 @@ pub struct Selection {
 #[derive(Debug, Clone)]
 pub(super) struct EventFilter {
     /// Which events the reader has requested.
-    wanted: Selection,
+    selection: Selection,
     /// For a paginated response, the reader's starting position and the list's highest delivered
     /// index. `None` for a stream.
     page: Option<(Bookmark, Index)>,
@@ -48,13 +48,13 @@ impl Text {
     /// Creates a page of the events in `plan`, for a reader whose position is `start`. The page may
     /// end before the plan does.
     #[must_use]
-    pub fn event_page(wanted: Selection, plan: &Plan, start: Bookmark) -> Self {
+    pub fn event_page(selection: Selection, plan: &Plan, start: Bookmark) -> Self {
         let page = Some((start, plan.delivered));
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"events\":["),
             unwritten_suffix: Some(String::new()),
             filter: Some(Box::new(EventFilter {
-                wanted,
+                selection,
                 page,
                 events_written: 0,
                 scanned_bytes: 0,
@@ -63,13 +63,13 @@ impl Text {
         }
     }
 
-    /// Restricts a stream to the `wanted` events.
+    /// Restricts a stream to the events that match `selection`.
     #[must_use]
-    pub fn selecting(self, wanted: Option<Selection>) -> Self {
-        let filter = |wanted| {
-            Box::new(EventFilter { wanted, page: None, events_written: 0, scanned_bytes: 0 })
+    pub fn selecting(self, selection: Option<Selection>) -> Self {
+        let filter = |selection| {
+            Box::new(EventFilter { selection, page: None, events_written: 0, scanned_bytes: 0 })
         };
-        Self { filter: wanted.map(filter), ..self }
+        Self { filter: selection.map(filter), ..self }
     }
 
     /// Returns how many events have been written. Returns `None` if this response has no event
@@ -104,7 +104,7 @@ impl Text {
         bytes_max: usize,
     ) -> bool {
         let from = self.next_index;
-        let Selection { names, limit, has_values } = &filter.wanted;
+        let Selection { names, limit, has_values } = &filter.selection;
         for (name, value) in entry.events_in(names, self.rest()) {
             // Some indices just before this value are missing, so end this chunk of the response
             // here. The reason for the gap is found when the next chunk is prepared.
@@ -180,7 +180,7 @@ impl Text {
             Ok(text) => format!("\"key\":{}", Value::from(text)),
             Err(_) => format!("\"key_base64\":\"{}\"", STANDARD.encode(name)),
         };
-        let end = if filter.wanted.has_values { ",\"value\":" } else { "" };
+        let end = if filter.selection.has_values { ",\"value\":" } else { "" };
         format!("{start}{{\"index\":{index},{key},\"time\":\"{time}\"{end}")
     }
 }

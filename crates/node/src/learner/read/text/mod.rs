@@ -25,7 +25,7 @@ const VALUE_OVERHEAD_BYTES: usize = 512;
 #[derive(Debug, Clone)]
 pub struct Text {
     /// How each value is written.
-    form: ValueFormat,
+    value_format: ValueFormat,
     /// The text before the first value. `None` once it is written.
     unwritten_prefix: Option<&'static str>,
     /// The text after the last value. `None` once it is written.
@@ -95,11 +95,11 @@ impl Text {
             "],\"first_index\":{from},\"next_index\":{until},\"delivered_index\":{delivered},\
              \"consistency\":\"{consistency}\"}}\n"
         );
-        let form = ValueFormat::Item { first: from };
+        let value_format = ValueFormat::Item { first: from };
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"values\":["),
             unwritten_suffix: Some(tail),
-            ..Self::of(form, from, until)
+            ..Self::of(value_format, from, until)
         }
     }
 
@@ -132,9 +132,9 @@ impl Text {
 
     /// Creates a response for the values from `next` up to but excluding `until`, without
     /// surrounding text.
-    const fn of(form: ValueFormat, next: Index, until: Index) -> Self {
+    const fn of(value_format: ValueFormat, next: Index, until: Index) -> Self {
         Self {
-            form,
+            value_format,
             unwritten_prefix: None,
             unwritten_suffix: None,
             next_index: next,
@@ -171,8 +171,8 @@ impl Text {
 
     /// Estimates the length of the text for a value of `bytes` bytes. The estimate may be slightly
     /// low.
-    pub(super) const fn bytes_of(&self, bytes: usize) -> usize {
-        match self.form {
+    pub(super) const fn estimated_text_bytes(&self, bytes: usize) -> usize {
+        match self.value_format {
             ValueFormat::Item { .. } => bytes + 1,
             ValueFormat::Object | ValueFormat::Event => bytes + VALUE_OVERHEAD_BYTES / 2,
         }
@@ -267,7 +267,7 @@ impl Text {
     fn write_json(&mut self, json: &[u8], piece: &mut Vec<u8>, bytes_max: usize) -> bool {
         let rest = json.get(self.next_value_bytes_written..).unwrap_or_default();
         let bytes_left = bytes_max.saturating_sub(piece.len());
-        self.next_value_bytes_written += if self.form == ValueFormat::Event {
+        self.next_value_bytes_written += if self.value_format == ValueFormat::Event {
             write_sse_data_lines(rest, piece, bytes_left)
         } else {
             let (part, _) = rest.split_at(rest.len().min(bytes_left));
@@ -281,7 +281,7 @@ impl Text {
     /// name.
     fn write_value_prefix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
         let index = value.index;
-        let before = match self.form {
+        let before = match self.value_format {
             ValueFormat::Item { first } if first == index => return,
             ValueFormat::Item { .. } => return piece.push(b','),
             // The opening brace was already written, as the prefix of the whole response.
@@ -293,13 +293,13 @@ impl Text {
 
     /// Appends the metadata that follows `value`. An element of an array has none.
     fn write_value_suffix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
-        if let ValueFormat::Item { .. } = self.form {
+        if let ValueFormat::Item { .. } = self.value_format {
             return;
         }
         let origin = serde_json::to_vec(&Origin::of(value)).expect("it has a JSON form");
         piece.push(b',');
         piece.extend_from_slice(origin.strip_prefix(b"{").unwrap_or(&origin));
-        if self.form == ValueFormat::Event {
+        if self.value_format == ValueFormat::Event {
             piece.extend_from_slice(b"\n\n");
         }
     }
