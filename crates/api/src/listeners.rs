@@ -121,6 +121,7 @@ fn ports_to_open<'c>(
 }
 
 impl BindAddress {
+    /// Opens a listener at this address.
     pub(super) async fn open(&self) -> anyhow::Result<Listener> {
         Ok(match self {
             Self::Everywhere(port) => Listener::Tcp(paxosd_http::bind_all(*port).await?),

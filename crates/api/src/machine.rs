@@ -44,6 +44,7 @@ impl std::fmt::Debug for OtherRoles {
 }
 
 impl OtherRoles {
+    /// Registers the services of the node `name`.
     pub(super) fn add(&self, name: &str, node: NodeServices) {
         let mut nodes = self.0.write();
         nodes.insert(name.to_owned(), Arc::new(node));

@@ -16,6 +16,7 @@ use super::gossip::{Call, GossipHandle};
 /// because a restored cluster has no archive yet and must ignore the reports of its predecessor.
 const REPORT_GOSSIP_KEY: &str = "archive";
 
+/// On a learner, starts the task that exchanges the archivers' progress reports by gossip.
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role == Role::Learner {
         let spreading = Box::pin(spread_reports(shared.clone(), gossip.clone()));

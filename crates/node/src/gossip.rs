@@ -282,6 +282,8 @@ struct Task {
 }
 
 impl Task {
+    /// The gossip task's main loop: passes calls, timers and changes of this node's state to the
+    /// state machine.
     async fn run(mut self) {
         let _guard = self.shared.failed.on_panic("gossip");
         let stop = self.shared.stop.clone();
@@ -359,6 +361,7 @@ impl Task {
         }
     }
 
+    /// Passes the gossip settings and the seed addresses of `config` to the state machine.
     fn set_config(&mut self, config: &Config) {
         // This cannot fail: the hosts were validated before the configuration was applied.
         let Ok(seeds) = seeds(config) else { return };

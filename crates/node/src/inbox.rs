@@ -354,6 +354,7 @@ fn decode_and_check_sender(link: NodeId, frame: Parts) -> Result<Envelope, BadFr
 }
 
 impl MessagesByRole {
+    /// Adds a message to the group of the role that handles it. `bytes` is the size of its frame.
     fn add(&mut self, Envelope { from, epoch, message }: Envelope, bytes: usize) {
         match message {
             Message::Acceptor(message) => {

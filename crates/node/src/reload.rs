@@ -85,6 +85,8 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
 }
 
 impl ConfigWatcher {
+    /// Reloads the configuration on SIGHUP or when the table of machines changes, and polls the
+    /// file once a second.
     async fn run(mut self) {
         let _guard = self.shared.failed.on_panic("watcher of the configuration");
         let mut member_tables = self.shared.member_table.subscribe();

@@ -298,6 +298,7 @@ struct Throttle {
 }
 
 impl Throttle {
+    /// Records the time and the newest delivered index, before work on a part of the backup starts.
     fn begin(learner: &LearnerHandle) -> Self {
         Self { started_at: Instant::now(), delivered_at_start: *learner.delivered.borrow() }
     }

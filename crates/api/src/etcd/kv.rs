@@ -18,6 +18,7 @@ use prost::Message as _;
 use super::{EtcdCall, unexpected_result_error};
 
 impl EtcdCall {
+    /// Handles `Put`: writes one key.
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {
         let wants_previous = request.prev_kv;
         self.check_permissions(wants_previous, true)?;
@@ -33,6 +34,7 @@ impl EtcdCall {
         }
     }
 
+    /// Handles `DeleteRange`: deletes a key or a range of keys.
     pub(super) async fn delete(
         &self,
         request: DeleteRangeRequest,
@@ -81,6 +83,7 @@ impl EtcdCall {
         Ok(TxnResponse { header, ..TxnResponse::new(result, before) })
     }
 
+    /// Handles `Compact`: discards the history before the requested revision.
     pub(super) async fn compact(
         &self,
         request: &CompactionRequest,

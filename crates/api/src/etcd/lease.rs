@@ -79,6 +79,7 @@ impl EtcdCall {
         Some(i64::try_from(ttl).unwrap_or(i64::MAX))
     }
 
+    /// Handles `LeaseRevoke`: revokes a lease, which deletes its keys.
     pub(super) async fn revoke(
         &self,
         request: &LeaseRevokeRequest,
@@ -88,6 +89,7 @@ impl EtcdCall {
         Ok(LeaseRevokeResponse { header: self.response_header(changed.after) })
     }
 
+    /// Handles `LeaseTimeToLive`: reports how long a lease has left.
     pub(super) async fn time_to_live(
         &self,
         request: &LeaseTimeToLiveRequest,
@@ -129,6 +131,7 @@ impl EtcdCall {
         .ok_or_else(server_stopped_error)
     }
 
+    /// Handles `LeaseLeases`: lists the ids of all leases.
     pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
         let LookupContent::Leases(leases) = found.content else {

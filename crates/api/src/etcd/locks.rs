@@ -129,6 +129,7 @@ impl EtcdCall {
         Ok(LockResponse { header: self.response_header(now), key: waiter.key.clone() })
     }
 
+    /// Handles `Unlock`: deletes the key that holds the lock.
     pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<UnlockResponse, Error> {
         let changed =
             self.apply_change(Change::Txn(Txn::of(vec![delete_key_op(request.key)]))).await?;
@@ -168,6 +169,8 @@ impl EtcdCall {
         Ok(ProclaimResponse { header: self.response_header(now) })
     }
 
+    /// Handles `Resign`: deletes the leader's key, if it still has the creation revision in the
+    /// request.
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, Error> {
         let leader = request.leader.ok_or_else(missing_leader_error)?;
         let created = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
@@ -177,6 +180,7 @@ impl EtcdCall {
         Ok(ResignResponse { header: self.response_header(now) })
     }
 
+    /// Handles `Leader`: returns the key and the value of an election's current leader.
     pub(super) async fn leader(&self, request: &LeaderRequest) -> Result<LeaderResponse, Error> {
         let (leader, now) = self.read_first_entry(oldest_key_range(&request.name)).await?;
         let leader = leader.ok_or_else(|| Error::new(Code::Unknown, "election: no leader"))?;

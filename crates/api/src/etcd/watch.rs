@@ -178,6 +178,7 @@ impl WatchCall {
         }
     }
 
+    /// Handles one request of the caller, or defers it if it must wait for an earlier response.
     async fn on_request(&mut self, request: WatchRequest) -> Result<(), Error> {
         if self.must_defer(&request) {
             self.deferred_request = Some(request);
@@ -289,6 +290,7 @@ impl WatchCall {
         Ok(())
     }
 
+    /// Converts one notification from the watch stream into a response for the caller.
     fn on_notice(&mut self, notice: Notice) -> Result<(), Error> {
         let response = match notice {
             Notice::Created(id, now) => {

@@ -212,6 +212,7 @@ impl<'a> Identity<'a> {
         Ok(())
     }
 
+    /// Returns the caller's account, or `None` if this kind of caller has no account.
     const fn account(self) -> Option<&'a Account> {
         if let Self::Token(account) | Self::Certificate(account) = self {
             Some(account)

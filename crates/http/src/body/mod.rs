@@ -124,6 +124,7 @@ impl Body {
         Self(Kind::Relay(Relay { body, deadline }))
     }
 
+    /// Creates a body that streams server-sent events.
     pub(super) fn events(events: EventStream) -> Self {
         Self(Kind::Events(events))
     }

@@ -335,6 +335,7 @@ where
 struct RequestTasks(Vec<AbortOnDropHandle<()>>);
 
 impl RequestTasks {
+    /// Spawns the task for one request. The task is aborted when this list is dropped.
     fn spawn(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         if self.0.len() == self.0.capacity() {
             self.remove_finished();

@@ -215,6 +215,8 @@ impl SendQueue {
         }
     }
 
+    /// Queues `frame`. Fails if the queue is closed, has `frames_max` frames, or has too many
+    /// bytes.
     fn push(&mut self, to: NodeId, frame: Bytes, frames_max: usize) -> Result<(), SendError> {
         if self.is_closed {
             return Err(SendError::Down(to));

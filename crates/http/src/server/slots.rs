@@ -191,6 +191,7 @@ impl ConnectionSlots {
 }
 
 impl ConnectionSlot {
+    /// Returns the shared record of whether this slot's connection is busy, idle or evicted.
     pub(super) fn activity(&self) -> Arc<ConnectionActivity> {
         Arc::clone(&self.activity)
     }

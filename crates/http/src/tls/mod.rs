@@ -197,6 +197,8 @@ impl Certificates {
         Self::build(pem, suites, true)
     }
 
+    /// Builds the TLS client configuration from `pem`, and also the server configuration if `pem`
+    /// has this process's own certificate.
     fn build(pem: Pem, suites: &[String], is_for_callers_port: bool) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
         let provider = Arc::new(crypto_provider_with_suites(suites));

@@ -37,6 +37,8 @@ impl PreVoteTask {
         Self { shared, me, status, responder }
     }
 
+    /// Replies to the messages in `inbox`, and follows changes of the election timeout, until the
+    /// node stops.
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToPreVoteResponder, ()>>) {
         let _guard = self.shared.failed.on_panic("witness");
         let shutdown = self.shared.stop.clone();

@@ -188,6 +188,7 @@ enum Waiter {
 }
 
 impl Waiter {
+    /// Sends the `result` of the command `id` to the waiting caller.
     fn reply(self, id: CommandId, result: WriteResult) {
         match self {
             Self::Write(reply) => {
@@ -268,6 +269,8 @@ fn settings_of(config: &Config) -> GatewaySettings {
 }
 
 impl Task {
+    /// The gateway's main loop: passes batches of inputs to the state machine, and carries out its
+    /// effects.
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToGateway, Call>>) {
         let _guard = self.shared.failed.on_panic("gateway");
         let mut wakeups = Wakeups::new(&self.shared);
@@ -303,6 +306,7 @@ impl Task {
         }
     }
 
+    /// Stores `config`, and passes its gateway settings and election timeout to the state machine.
     fn set_settings(&mut self, config: &Arc<Config>) {
         self.config = config.clone();
         let now = self.shared.clock.now();
@@ -389,6 +393,8 @@ impl Task {
         self.shared.terms.send_modify(|terms| terms.hear(term, serves_reads));
     }
 
+    /// Handles a call from within this node. `pass` is the proof that the caller's permissions were
+    /// checked, if there is one.
     fn on_call(&mut self, now: Instant, call: Call, pass: Option<Pass>) {
         match call {
             Call::WithPass(pass, call) => self.on_call(now, *call, Some(pass)),

@@ -51,6 +51,7 @@ impl Responses {
         self.kept.len()
     }
 
+    /// Returns a copy of all remembered values, oldest first.
     pub(super) fn all(&self) -> Vec<Response> {
         self.kept.iter().cloned().collect()
     }

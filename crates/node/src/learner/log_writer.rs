@@ -253,6 +253,7 @@ impl LogWriter {
         Ok(Self { writes: sender, budget, progress })
     }
 
+    /// Returns the shared record of how far the log has been written.
     pub(super) fn progress(&self) -> Arc<LogProgress> {
         self.progress.clone()
     }
@@ -307,6 +308,8 @@ impl LogWriter {
         self.budget.free_bytes() == 0
     }
 
+    /// Queues `write` for the thread that writes the log. The request is dropped if that thread has
+    /// stopped.
     pub(super) async fn send(&self, write: LogWrite) {
         if self.writes.send(write).await.is_err() {
             tracing::debug!("the log's thread has stopped");

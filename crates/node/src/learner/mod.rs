@@ -139,6 +139,7 @@ struct Task {
 }
 
 impl Task {
+    /// The learner's main loop: handles inputs, timers and the progress of the log on disk.
     async fn run(mut self, inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Option<()> {
         let _guard = self.shared.failed.on_panic("learner");
         let mut wakeups = Wakeups::new(&self.shared);
@@ -226,6 +227,8 @@ impl Task {
         Some(())
     }
 
+    /// Passes the learner's settings in `config`, and the number of revisions to keep, to the state
+    /// machine.
     fn set_settings(&mut self, config: &Config) {
         self.learner.keep_revisions(config.etcd.history_revisions.unwrap_or(0));
         let input = learner::Input::Settings(settings_of(config));

@@ -31,6 +31,7 @@ impl DurationHistogram {
         Self(Arc::new(Mutex::new(BucketCounts { sum: 0.0, buckets })))
     }
 
+    /// Adds one duration to the histogram.
     pub(super) fn observe(&self, seconds: f64) {
         let mut counts = self.lock_counts();
         counts.sum += seconds;

@@ -41,6 +41,7 @@ impl GrpcBytes {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Returns the current number of bytes as a Prometheus counter.
     fn counter(&self) -> ConstCounter {
         ConstCounter::new(self.0.load(Ordering::Relaxed).try_into().unwrap_or(u64::MAX))
     }

@@ -211,6 +211,8 @@ fn settings_of(config: &Config) -> ProposerSettings {
 }
 
 impl Task {
+    /// The proposer's main loop: passes batches of inputs to the state machine, and carries out its
+    /// effects.
     async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToProposer, Call>>) {
         let _guard = self.shared.failed.on_panic("proposer");
         let mut wakeups = Wakeups::new(&self.shared);

@@ -41,6 +41,7 @@ const CLOSED_BY_PEER_REASON: &str = "the peer closed it";
 /// link.
 pub(in crate::link) struct Trunk {
     socket: LinkSocket,
+    /// The links of this connection, and the records that they have yet to send.
     state: Mutex<TrunkState>,
     /// Wakes the connection's task when there is something to write.
     wake_writer_task: Notify,

@@ -81,6 +81,7 @@ impl Channel {
 }
 
 impl WatchTaskSender {
+    /// Passes a learner's `messages` to the watch task. Fails if that task has exited.
     pub(super) async fn send(&self, messages: Vec<FromHub>) -> anyhow::Result<()> {
         let sent = self.channel_events.send(ChannelEvent::Messages(self.id, messages)).await;
         sent.ok().context("the node stops")

@@ -121,6 +121,7 @@ struct WatchTask {
     channel_events: mpsc::Sender<ChannelEvent>,
 }
 
+/// The main loop of the task that serves all watches of this node.
 async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
     let shared = kv.shared.clone();
     let _guard = shared.failed.on_panic("watches");
@@ -155,6 +156,7 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
 }
 
 impl WatchTask {
+    /// Passes a request from a caller's watch stream to the state machine.
     fn on_request(&mut self, now: Instant, request: Request) {
         let input = match request {
             Request::Open { id, needs_leader, queue } => {

@@ -256,6 +256,8 @@ impl Drop for Receipt {
 }
 
 impl NoticeQueue {
+    /// Queues `notice` for the stream's caller. A notice that ends the stream replaces all queued
+    /// notices.
     pub(super) fn push(&self, notice: Notice) {
         let mut state = self.state.lock();
         // `Quiet` notices only say that a watch had no events. Flow control does not limit them, so
