@@ -75,7 +75,7 @@ pub struct Problem {
     /// Whether the request took effect: `applied`, `not_applied` or `unknown`.
     outcome: Option<String>,
     /// The nodes that are missing, if the request failed for lack of a quorum.
-    quorum: Quorum,
+    quorum: MissingQuorumDetails,
     /// Whether a 404 means an unknown route, rather than an absent key or lease. Older releases do
     /// not set this field.
     no_route: bool,
@@ -87,7 +87,7 @@ pub struct Problem {
 /// The JSON object `quorum` of an error response, whose request has failed for lack of a quorum.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Quorum {
+struct MissingQuorumDetails {
     /// The names of the nodes that are missing for a quorum.
     missing: Vec<String>,
 }
