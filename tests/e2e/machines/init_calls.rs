@@ -57,6 +57,26 @@ fn an_added_machine_says_why_it_waits_after_a_restore() {
 }
 
 #[test]
+fn a_refused_removal_of_several_machines_removes_none_or_names_those_it_has_removed() {
+    let mut site = cluster(Path::new(PROGRAM));
+    add(&mut site, "127.0.0.14 --add", "machine4");
+    fs::copy(site.path(ADMIN_FILE), site.path("cluster.yaml")).unwrap();
+    site.wait_for_members(&[1, 2, 3, 4]);
+
+    let refused = site.run("members remove machine1 machine2 machine3 machine4");
+    assert_eq!(refused.status.code(), Some(4), "{}", text(&refused));
+    assert!(site.ok("members").contains("members: machine1, machine2, machine3, machine4\n"));
+
+    // The cluster can spare machine1. Without machine2 too, it would need the stopped machine.
+    site.ok("members lead machine3");
+    site.kill("machine4");
+    site.wait_for("why", "machine4 is down");
+    let refused = text(&site.run("members remove machine1 machine2"));
+    assert!(refused.contains("already removed: machine1\n"), "{refused}");
+    site.wait_for("members", "members: machine2, machine3, machine4\n");
+}
+
+#[test]
 fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     let mut site = cluster(Path::new(PROGRAM));
     site.kill("machine3");

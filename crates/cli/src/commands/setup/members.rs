@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxosd_client::internal::{Call, Effect, RawResponse};
 use paxosd_config::Env;
-use paxosd_core::paxos::machines::MemberCall;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::MemberId;
 use paxosd_survey::cluster::Machine;
@@ -19,7 +19,7 @@ use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::member_calls;
+use crate::services::member_calls::{self, CallFailure};
 use crate::services::survey::{UNRESPONSIVE_STATES, fetch_cluster_state};
 
 const MEMBERS_PATH: &str = "/members";
@@ -155,7 +155,8 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
             if !force {
                 check_no_last_copy_is_removed(names, &current, &nodes, env).await?;
             }
-            let staying = remove_machines(&nodes, ids, timeout).await?;
+            check_a_voter_remains(&ids, &current)?;
+            let staying = remove_machines(&nodes, names, ids, timeout).await?;
             get_members(&nodes, &staying).await?
         }
         Action::ChangeNodes { command, leaving } => {
@@ -266,26 +267,62 @@ async fn check_no_last_copy_is_removed(
     Ok(())
 }
 
-/// Removes the machines `ids` from the table of machines, one at a time. Returns the endpoints of
-/// all proposers, with those that remain members first.
+/// Fails if `ids` has several machines, and every voting machine is among them. The leader sees one
+/// removal at a time, so it would refuse only the last, after the others had taken effect.
+fn check_a_voter_remains(ids: &[MemberId], current: &MembersResponse) -> Result<(), Failure> {
+    let stays = |machine: &&TableMachine| member_id_of(machine).is_none_or(|id| !ids.contains(&id));
+    if ids.len() == 1 || current.machines.iter().flatten().filter(stays).any(is_voter) {
+        return Ok(());
+    }
+    Err(CallFailure::Refused(CallRefusal::LastMember.to_string()).into())
+}
+
+fn member_id_of(machine: &TableMachine) -> Option<MemberId> {
+    u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
+}
+
+fn is_voter(machine: &TableMachine) -> bool {
+    matches!(machine.stage, MachineStage::Voting | MachineStage::Moving)
+}
+
+/// Removes the machines `names`, which have the member `ids`, from the table of machines, one at a
+/// time. Returns the endpoints of all proposers, with those that remain members first. If a removal
+/// fails, the error names the machines that were removed before it.
 async fn remove_machines(
     nodes: &Nodes,
+    names: &[String],
     ids: Vec<MemberId>,
     timeout: Duration,
 ) -> Result<Vec<Endpoint>, Failure> {
     let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
     let endpoints = |nodes: &[&Node]| nodes.iter().map(|node| node.api.clone()).collect::<Vec<_>>();
-    for id in ids {
+    for (removed_count, id) in ids.into_iter().enumerate() {
         let epoch = member_calls::send_member_call(
             &nodes.client,
             &endpoints(&proposers),
             MemberCall::Remove(id),
             timeout,
         )
-        .await?;
+        .await
+        .map_err(|failure| with_progress(failure.into(), names, removed_count))?;
         proposers.sort_by_key(|node| epoch.table().of_node(node.id).is_none());
     }
     Ok(endpoints(&proposers))
+}
+
+/// Adds to `failure` that the first `removed_count` of the machines `names` are already removed.
+fn with_progress(failure: Failure, names: &[String], removed_count: usize) -> Failure {
+    let (removed, remaining) = names.split_at(removed_count);
+    if removed.is_empty() {
+        return failure;
+    }
+    let message = format!("{}\n  already removed: {}", failure.message, removed.join(", "));
+    // The same command would now fail on the names that are gone.
+    let hint = format!(
+        "`paxosd members` shows the machines; to continue, name only {}",
+        remaining.join(" ")
+    );
+    Failure { message, ..failure }.hint(hint)
 }
 
 /// Fails if the leader's configuration file removes a node that the user's own file (`nodes`) still
@@ -384,7 +421,7 @@ impl MembersResponse {
             let by_member =
                 || all.iter().find(|machine| machine.member_name.as_ref() == Some(name));
             let machine = all.iter().find(|machine| machine.name == *name).or_else(by_member)?;
-            u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
+            member_id_of(machine)
         };
         names.iter().map(id).collect()
     }
@@ -401,9 +438,7 @@ impl MembersResponse {
     /// learner), and which are still joining or leaving.
     fn describe_machines(&self, machines: &[Machine]) -> String {
         if let Some(all) = &self.machines {
-            let voting = all.iter().filter(|machine| {
-                matches!(machine.stage, MachineStage::Voting | MachineStage::Moving)
-            });
+            let voting = all.iter().filter(|machine| is_voter(machine));
             let first = titled_name_line(
                 "machines that are members",
                 &voting.map(TableMachine::label).collect::<Vec<_>>(),
