@@ -25,9 +25,9 @@ const REVISIONS_PER_MS: u64 = 50;
 /// revision.
 const REVISIONS_PER_MS_ABOVE_SHORT_END: u64 = 1_000;
 
-/// The start of the year 2020, in milliseconds since 1970. The first restore skips revisions for
-/// the time since then, and each later restore for the time since the previous one. So no
-/// millisecond is counted twice.
+/// The start of the year 2020, in milliseconds since 1970. An earlier clock is not believed. The
+/// first restore skips revisions for the time since then, and each later restore for the time since
+/// the previous one. So no millisecond is counted twice.
 const PLAUSIBLE_CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 
 /// The start of the year 2160. A later clock reading is treated as wrong, so that all restores
