@@ -28,7 +28,7 @@ pub enum EndpointError {
     #[error("leave out the part of the URL from `{0}` on")]
     BeyondPath(char),
     /// The text has no valid host and port, or a scheme other than `http` and `https`.
-    #[error("no host in the URL; write http://host:port")]
+    #[error("no host in the URL, or an unknown scheme; write http://host:port")]
     NoHost,
 }
 

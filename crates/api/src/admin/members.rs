@@ -477,7 +477,7 @@ impl MembersService {
             }
             ChangeRefusal::Nobody => {
                 Problem::unprocessable("No acceptor or no learner would be left")
-                    .hint("name at least one of each")
+                    .hint("keep at least one of each")
             }
         }
     }

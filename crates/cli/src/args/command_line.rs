@@ -283,7 +283,8 @@ pub(crate) enum AnySubcommand {
     Bench(BenchArgs),
     /// Write the files of a cluster with TLS and tokens, for each machine.
     ///
-    /// It prints the commands that start the machines. It changes nothing outside of its directory.
+    /// It prints the commands that start the machines. With --add or --replace, it also announces
+    /// the new machine to the running cluster.
     #[command(after_help = example!(
         "paxosd init 10.0.0.1 10.0.0.2 10.0.0.3"
         "paxosd init 10.0.0.4 10.0.0.5 --add       # grow to five machines"

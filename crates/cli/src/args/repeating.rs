@@ -37,7 +37,7 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
             | "diff" | "backup" | "archive" | "manifests" | "completions" | "man",
             _,
         ) => "Safe: it changes nothing in the cluster.",
-        ("members", "") => "Safe without a subcommand. For a change, see the help of that one.",
+        ("members", "") => "Safe without a subcommand. Each subcommand has its own help.",
         ("members", _) => "Look at `paxosd members` first: the change may be done, or under way.",
         ("dev", _) => "It acts on the node again.",
         _ => return None,
