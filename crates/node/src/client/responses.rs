@@ -35,7 +35,8 @@ struct DeliveryBody<'a> {
     /// The ballot at which the value was chosen, as a proposal number.
     proposal_number: u64,
     request_id: String,
-    /// When the learner delivered the value, in milliseconds since 1970.
+    /// When the leader proposed the value, in milliseconds since 1970. Before format version 10,
+    /// this is when the learner delivered it.
     learned_at_ms: u64,
 }
 

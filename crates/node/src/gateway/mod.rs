@@ -129,8 +129,9 @@ pub struct Response {
     pub proposal_number: u64,
     /// The value, a JSON text.
     pub value: Bytes,
-    /// When the learner delivered the value, in milliseconds since 1970. For a value that was
-    /// reloaded after a restart, from format version 10 on, this is when the leader proposed it.
+    /// When this gateway received the learner's report, in milliseconds since 1970. For a value
+    /// that was reloaded after a restart, this is when the leader proposed it or, before format
+    /// version 10, when the learner delivered it.
     pub learned_at_ms: u64,
     /// When this gateway received the report, in milliseconds since 1970.
     pub received_at_ms: u64,
