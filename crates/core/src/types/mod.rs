@@ -3,6 +3,7 @@
 
 mod backoff;
 mod ballot;
+mod bugs;
 mod command;
 mod epoch;
 mod format;

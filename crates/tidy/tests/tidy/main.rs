@@ -276,8 +276,8 @@ fn planted_bugs_have_one_door_and_no_daemon_has_it() {
 #[test]
 fn every_planted_bug_has_a_place_in_the_core() {
     let files = rust();
-    let door = read("crates/core/src/types/planted.rs");
-    let list = door.split("bugs! {").last().unwrap_or_default();
+    let file = read("crates/core/src/types/bugs.rs");
+    let list = file.split("bugs! {").last().unwrap_or_default();
     let list = list.split("\n}").next().unwrap_or_default();
     let named = list.lines().map(str::trim).filter(|line| !line.starts_with("//"));
     let bugs: Vec<&str> = named.filter_map(|line| line.strip_suffix(',')).collect();

@@ -1,0 +1,748 @@
+//! The list of the bugs that the simulator must find. [`super::planted`] says how to add one.
+
+macro_rules! bugs {
+    ($($(#[doc = $what:literal])+ $bug:ident,)+) => {
+        /// A bug that `cargo museum` can plant.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum Bug {
+            $($(#[doc = $what])+ $bug,)+
+        }
+
+        impl Bug {
+            /// All bugs, roughly in the order in which the protocol reaches their faulty branches.
+            pub const ALL: &[Self] = &[$(Self::$bug,)+];
+
+            /// The name of the variant.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$bug => stringify!($bug),)+
+                }
+            }
+
+            /// The effect of the bug, in one sentence.
+            #[must_use]
+            pub const fn what(self) -> &'static str {
+                match self {
+                    $(Self::$bug => concat!($($what),+).trim_ascii(),)+
+                }
+            }
+        }
+    };
+}
+
+bugs! {
+    /// A leader raises the format version although a learner cannot read it.
+    RaiseFormatTooEarly,
+    /// A new leader refuses key-value requests until it knows which format version is active.
+    RefuseUnknownFormat,
+    /// An acceptor replies before its journal is synced.
+    AnswerBeforeSync,
+    /// An acceptor that restarts has forgotten what it promised since its newest segment began.
+    ForgetPromise,
+    /// An acceptor that restarts has its votes back, but has forgotten which slots it trimmed.
+    ForgetTrim,
+    /// An acceptor accepts below its promise.
+    AcceptBelowPromise,
+    /// An acceptor that accepts a ballot does not promise it.
+    AcceptWithoutPromise,
+    /// A proposer treats the first page of a promise as the whole promise.
+    EndAfterOnePage,
+    /// An acceptor trims slots that only one learner has on disk.
+    TrimWhatOneHolds,
+    /// An acceptor trims one slot too many.
+    TrimOneTooMany,
+    /// An acceptor with a new, empty directory votes in an epoch that names its old directory.
+    WipedVotes,
+    /// An acceptor reports its highest vote, but leaves out the newest ones.
+    MarkBelowNewestVote,
+    /// An idle acceptor replies with its highest vote even to a request of an epoch in which it is
+    /// not a voter.
+    IdleInAnyEpoch,
+    /// An acceptor that joins the next epoch keeps its votes of the last one.
+    KeepVoidVotes,
+    /// An acceptor forgets its votes when its current epoch is announced to it again.
+    ForgetWhenToldAgain,
+    /// After a restart, an acceptor treats votes of an earlier epoch as votes of the current epoch.
+    RestoreOldVotes,
+    /// An acceptor on an old copy of its directory votes, although others remember later votes.
+    VoteOnOldCopy,
+
+    /// A damaged batch is removed like a torn write, together with the intact batches after it.
+    CutTheMiddle,
+    /// A batch with a wrong checksum is read as if it were good.
+    IgnoreChecksum,
+    /// A segment is retired before the record that makes it obsolete is on disk.
+    RetireEarly,
+    /// A commit in several parts retires segments before the part that makes them obsolete is
+    /// written.
+    ReleaseWithFirstPart,
+
+    /// Half of the acceptors are a quorum.
+    HalfIsQuorum,
+    /// A duplicated reply is counted as the reply of another acceptor.
+    CountTwice,
+    /// Phase 1 needs a majority of the acceptors that can be reached, not of the epoch's.
+    TrustReachable,
+
+    /// A proposer starts phase 1 again with a ballot that it has used.
+    ReuseBallot,
+    /// Phase 1 counts a promise that was given to another ballot.
+    LatePromise,
+    /// A new leader proposes the first accepted value that it received, not the one with the
+    /// highest ballot.
+    SkipHighestAccepted,
+    /// A new leader closes every open slot with a no-op.
+    NoopOverAccepted,
+    /// A new leader proposes new commands in undecided slots that may already have accepted values.
+    StartInOpenSlots,
+    /// A new leader proposes in slots that acceptors have trimmed.
+    ProposeBelowTrimmed,
+    /// The successor of a leader that stops starts to lead without phase 1.
+    HandOverWithoutPhase1,
+    /// A proposer accepts the same message of a gateway twice.
+    TakeMessageTwice,
+    /// A leader tells learners at the first vote that a proposal is chosen.
+    TellBeforeChosen,
+    /// A leader that steps down reports the commands in flight as never proposed.
+    RefuseInFlight,
+
+    /// A cluster is formed although a learner may know an older one.
+    FormWithoutLearners,
+    /// A new, empty cluster is formed with a learner that was set up to join an existing cluster.
+    FormWhileJoining,
+    /// A leader ends the epoch before the learners have on disk what the acceptors will forget.
+    SealBeforeStored,
+    /// Before it ends an epoch, a leader relies on reports that learners sent before its request.
+    CountOldReports,
+    /// A leader that has ended the epoch fills later slots when a learner asks for them.
+    FillAboveSeal,
+    /// A new leader proposes a seal (the command that ends an epoch) again, although an earlier
+    /// leader found that it was not chosen.
+    ProposeVoidSeal,
+    /// A new leader treats a seal (the command that ends an epoch) in a trimmed slot as possibly
+    /// chosen.
+    ProposeTrimmedSeal,
+    /// Phase 1 of an epoch covers slots of the previous epoch.
+    PrepareBelowSeal,
+    /// A new leader proposes nothing until a command arrives, so an earlier proposal to end the
+    /// epoch can still be chosen unnoticed.
+    LeadInSilence,
+    /// A leader that has handed over without stopping never tries to lead again.
+    RestAfterHandOver,
+    /// A proposer treats every difference between its configuration file and the members as an
+    /// edit.
+    FollowUneditedFile,
+    /// A leader applies an edit of its configuration file before the other proposers have the same
+    /// file.
+    FollowOneFile,
+    /// A leader records an edit of the configuration file in the log, but does not apply it unless
+    /// a running proposer saw the file change.
+    ForgetEdit,
+    /// A leader applies an unchanged configuration file again, and so undoes a command that has
+    /// changed the members.
+    UndoCommand,
+    /// A configuration file's change of members is logged in one slot, and the record that the file
+    /// was applied only in a later slot.
+    SealWithoutRecord,
+    /// Proposers apply an edited configuration file without a majority of the proposers in the
+    /// previously applied file.
+    FollowWithoutMajority,
+    /// A leader mistakes a proposer's outdated gossip about its configuration file for a new edit.
+    CountOldFile,
+    /// Nodes keep dialling a dead node at an address that now belongs to another node.
+    CallFormerNode,
+    /// A machine still takes part although it is neither in the configuration file nor a member.
+    AdmitRemoved,
+    /// A machine is refused as soon as the configuration file omits it, although its acceptor still
+    /// votes.
+    ShutOutMember,
+
+    /// A learner adds up votes of different ballots.
+    MixBallots,
+    /// A learner delivers a value without comparing its digest with that of the votes.
+    SkipDigest,
+    /// A learner that misses a slot delivers the next one instead.
+    DeliverOverGap,
+    /// A learner takes another learner's entries without checking their slots.
+    TakeAnyEntry,
+    /// A learner reports slots as durable when it has only delivered them.
+    ReportUndurable,
+    /// A linearizable read is answered without asking the acceptors.
+    ReadWithoutRound,
+    /// The reply of a single acceptor is enough for a linearizable read.
+    ReadFromOne,
+    /// A linearizable read relies on a query of the acceptors that began before the read arrived.
+    ReadJoinsRound,
+    /// A linearizable read is answered before the learner has delivered all that it must contain.
+    ReadUndelivered,
+    /// A linearizable read that waits for the last slot of an epoch is answered there, although
+    /// later writes may have been answered in the next epoch.
+    AnswerAtSeal,
+    /// A learner that began with an empty directory answers stale reads before it has caught up.
+    ServeWhileEmpty,
+    /// A learner counts votes of the previous epoch towards the quorums of the new epoch.
+    KeepUncountedVotes,
+    /// A learner admits a stale read without checking that it has caught up.
+    AdmitEveryStaleRead,
+    /// A stale read does not wait for the index that its caller has asked for.
+    IgnoreAfter,
+    /// A learner reports a write as not applied although it may be in a deleted slot.
+    DenyDeleted,
+    /// A learner sends no log entries to another learner if the first entry exceeds the size limit
+    /// of a reply.
+    StallAtLargeEntry,
+
+    /// A learner deletes slots that it needs to start again.
+    DeleteNeeded,
+    /// A learner sends entries from its value files as complete slots, although those files omit
+    /// the key-value writes.
+    SendVolumeAsSlots,
+    /// A value file also gets the values of writes that were not applied.
+    MoveRefusedValues,
+    /// A checkpoint does not list the value files.
+    ForgetVolumes,
+    /// A learner deletes a snapshot while another learner is fetching it.
+    DeleteFetched,
+    /// A learner begins a checkpoint before the previous one is written.
+    OverlapCheckpoints,
+    /// A learner writes no checkpoint when it needs one to delete old slots.
+    SkipWantedCheckpoint,
+    /// A learner takes over a snapshot that is older than its own state.
+    RestoreOldSnapshot,
+    /// A learner reports a snapshot as durable when it has only received it.
+    ReportReceived,
+    /// A cluster is formed with an empty log although a learner was restored from a backup.
+    FormBesideRestored,
+    /// An acceptor of a restored cluster does not know that the slots of the backup are already
+    /// used.
+    ForgetBackup,
+    /// A restored cluster appends values at indices that callers may already have seen.
+    ReuseIndices,
+    /// The first leader of a restored cluster does not skip the revisions that callers may already
+    /// have seen.
+    LeadWithoutJump,
+    /// A restored cluster answers a linearizable read before it has skipped the revisions that
+    /// callers may already have seen.
+    ReadBeforeJump,
+    /// A learner raises the store's revision although older binaries refuse that request.
+    RaiseBeforeFormat,
+    /// An import raises the store's revision and compacts the history, although the store is
+    /// already above the imported revision.
+    RaiseAgain,
+
+    /// A learner that starts from its checkpoint has forgotten the sessions.
+    ForgetSessions,
+    /// A learner that starts from its checkpoint has forgotten the idempotency keys.
+    ForgetKeys,
+    /// A learner that starts from its checkpoint evicts sessions in another order.
+    ForgetRecency,
+    /// A command of a session that was evicted is applied.
+    ApplyForEvicted,
+    /// A cancelled command is applied if it arrives later.
+    ForgetCancel,
+    /// An idempotency key does not prevent a second command from being applied.
+    IgnoreKey,
+    /// An idempotency key used with another value repeats the first outcome.
+    KeyForAnyValue,
+
+    /// A key-value request that arrives twice is applied twice.
+    RepeatRequest,
+    /// A lease's time to live is counted from its grant, instead of from a later clock reading
+    /// (tick) in the log.
+    LeaseFromGrant,
+    /// A lease's time to live is counted from the next clock reading (tick) in the log, which may
+    /// have been taken before the grant.
+    LeaseFromNextTick,
+    /// A renewal does not change when a lease ends.
+    KeepOldDeadline,
+    /// The first clock reading (tick) after an outage advances the lease clock by the whole outage.
+    JumpOverOutage,
+    /// A learner that starts from its checkpoint has forgotten the leases that have no deadline
+    /// yet.
+    ForgetNewLeases,
+    /// The holder of a lease is told the full time to live, however late the response is.
+    TellFullTime,
+    /// The response to a watch ends within a revision, and the next response begins after that
+    /// revision.
+    SplitRevision,
+    /// A caller that is restricted to key prefixes can use a lease that has keys outside those
+    /// prefixes.
+    UseSharedLease,
+
+    /// The size limit (quota) of the key-value store is enforced in slots before format version 7.
+    QuotaBeforeFormat,
+    /// A leader proposes the default for a setting of the key-value store that its configuration
+    /// file omits.
+    ProposeUnnamedQuota,
+    /// A command replaces the store's size limit (quota), although the limit has changed since the
+    /// leader read it.
+    ReplaceChangedQuota,
+    /// The current keys use up the part of the store's quota that is reserved for past revisions.
+    TakeHistoryReserve,
+    /// Compacted revisions count towards the size of the history until their memory is freed.
+    CountUntilFreed,
+    /// A checkpoint includes versions of keys that are compacted but not yet freed.
+    SaveUnfreed,
+    /// A learner compacts revisions that have not reached their maximum age yet.
+    ExpireEarly,
+
+    /// A watch that has caught up still reads its events from the history, which a compaction can
+    /// remove.
+    CurrentReadsHistory,
+    /// A watch counts as caught up before it has received the learner's newest revision.
+    CurrentTooEarly,
+    /// A watch that has just caught up misses the events of the learner's next revision.
+    CurrentTooLate,
+    /// A watch still counts as caught up after its learner has skipped revisions by loading a
+    /// snapshot.
+    CurrentAcrossSnapshot,
+    /// When a learner announces its newest revision, even the watches that are still catching up
+    /// advance to that revision.
+    AnnounceToAll,
+    /// A learner answers a watch stream's progress request before it has sent all events of that
+    /// stream.
+    ProgressOvertakes,
+    /// After a failover to another learner, a client node forgets which revisions it has reported
+    /// to a watch stream.
+    ProgressFalls,
+    /// A progress notification can report a revision below the one just before a watch's start.
+    ProgressBelowStart,
+    /// A progress notification can report a revision below that of a write which the same node has
+    /// acknowledged.
+    ProgressBelowAnswer,
+    /// A watch with a start revision is created at a lower revision than its node has already
+    /// returned.
+    CreatedBelowAnswer,
+    /// A client node sends a watch stream other notices between the pieces of a large revision.
+    NoticeBetweenPieces,
+    /// A watch stream borrows all of the node's memory budget for events, although its caller does
+    /// not read.
+    BorrowWhileStalled,
+    /// A learner that reaches no quorum keeps confirming to its watches that it is up to date.
+    ConfirmWhileCutOff,
+
+    /// A gateway says that a command was not applied, although it may have been proposed.
+    DenyInDoubt,
+    /// A gateway retries opening a session under the same id while an earlier attempt may still be
+    /// chosen.
+    ReopenSession,
+    /// A gateway whose session was evicted resends a possibly applied command under a new command
+    /// id.
+    RenameInDoubt,
+    /// A gateway that was cut off does not notice that a leader is back.
+    StayCutOff,
+    /// A gateway that cannot reach a leader lets new writes wait instead of refusing them.
+    WaitWhileCutOff,
+    /// A client node that cannot reach the leader does not look for a relay.
+    WriteWithoutDetour,
+    /// A learner that cannot reach the leader does not look for a relay.
+    TickWithoutDetour,
+    /// A node that looks for a relay does not ask the acceptors.
+    AskOnlyProposers,
+    /// A node that receives heartbeats does not look for a relay, although it cannot send to the
+    /// leader.
+    TrustOneWay,
+    /// A leader does not tell a learner what is chosen, although the learner receives too few votes
+    /// to find out itself.
+    LeaveLearnerStuck,
+    /// A leader proposes a command that is too large for a message or a segment.
+    ProposeTooLarge,
+    /// A leader fills a batch beyond what a message or a segment can take.
+    OverfillBatch,
+    /// Journal recovery mistakes bytes inside a value for the header of a batch.
+    FrameInValue,
+    /// While reading segment files, a node mistakes zeroed bytes for the end of a segment, and
+    /// continues with the next segment.
+    ZerosEndSegment,
+    /// A learner that has lost the start of its log deletes its value files.
+    TidyWithoutStart,
+    /// A learner that has received a damaged snapshot does not report it, and requests it again.
+    RetrySameSender,
+    /// A learner deletes a damaged file, with its intact parts, before it has another copy.
+    DeleteBeforeRepair,
+    /// A learner reports slots as durable although it could not restart with them.
+    DurableWhileDamaged,
+    /// A learner discards its state because a single other learner has a different state.
+    MinorityWins,
+    /// An acceptor deletes its damaged journal before a new epoch has made the votes in it
+    /// obsolete.
+    DropJournalBeforeSeal,
+    /// A node writes without checking that its disk has free space.
+    NoReserve,
+    /// An acceptor that writes its journal again leaves out its votes.
+    RewriteWithoutVotes,
+    /// An acceptor mistakes the loss of its last synced batches for a torn write.
+    LostTailIsTorn,
+    /// A leader that was paused blames the acceptors for their silence, and steps down.
+    BlameAcceptors,
+    /// A follower that was paused blames the leader for its silence, and begins an election.
+    BlameLeader,
+    /// The election timeout stays as it is after a needless election.
+    KeepShortTimeout,
+    /// Proposers that start together all begin an election at once.
+    StartTogether,
+    /// A new cluster does not query a late learner as soon as it connects, but only at the next
+    /// periodic retry.
+    AskLearnerLate,
+    /// After the leader is killed, all proposers begin an election at once.
+    SucceedTogether,
+    /// A pre-vote responder that notices a broken link late is not asked again.
+    AskOnce,
+    /// Pre-vote replies from different times are added up to a quorum that has no leader.
+    AddOldAnswers,
+    /// On slow disks, each proposer that tries to succeed a killed leader interrupts the election
+    /// of the previous one.
+    SucceedInSilence,
+    /// A learner waits for slots that only a replaced leader would have sent.
+    AwaitOldLeader,
+    /// A learner fetches the same votes again and again while their slot is not chosen.
+    FetchUnchosen,
+    /// After its requests were lost, a learner fetches votes from acceptors although another
+    /// learner has offered it a snapshot.
+    FetchDespiteOffer,
+    /// A learner keeps requesting snapshots that it cannot use, and never asks the acceptors.
+    TakeOffersForEver,
+    /// While the gossip of any node is overdue, all nodes of a process gossip at their full rate.
+    GossipStorm,
+    /// When learners ask for missing slots, a leader repeats a slow phase 1 without a pause.
+    RepeatPhase1AtOnce,
+    /// An idle leader that is disconnected from its successor never finds out that it was replaced.
+    LeadBesideSuccessor,
+    /// Right after a restart, a node replies to pre-votes that there is no leader, before a
+    /// heartbeat could have reached it.
+    ForgetLeaderAtStart,
+    /// A leader that was just elected competes with a rival of the same election.
+    FightRival,
+    /// A new leader competes with a rival of the same election if slow links or disks delay the
+    /// refusal.
+    FightFarRival,
+    /// While a learner is busy applying a slow slot, it renews a lease that has been revoked
+    /// meanwhile.
+    RenewRevoked,
+    /// While a learner is busy applying a slow slot, it renews a lease that has expired meanwhile.
+    RenewExpired,
+    /// While a learner is busy applying a slow slot, it lets a caller renew a lease although a key
+    /// outside that caller's prefixes was just attached to the lease.
+    RenewShared,
+    /// After a failover, a range read continues at the new learner's newest revision, instead of
+    /// its original revision.
+    ResumeAtOtherRevision,
+    /// After a failover, a range read skips the rest of the response part that the failed learner
+    /// was sending.
+    SkipPart,
+    /// A serializable read uses the reply of a second learner, although that learner lags.
+    StaleHedge,
+    /// A linearizable read on a node that cannot reach the cluster waits for its whole timeout.
+    ReadWhileCutOff,
+    /// A learner applies a write that was authorized with an outdated user table.
+    ApplyOldVersion,
+    /// A learner answers a read that was authorized with an outdated user table.
+    ReadWithOldTable,
+    /// A node refuses a caller without checking that its copy of the user table is up to date.
+    RefuseWithOldTable,
+    /// A node that has no table of users yet admits everybody.
+    NoTableIsOpen,
+    /// A snapshot lacks the table of users.
+    SnapshotWithoutUsers,
+    /// A login stays valid after a change of the password.
+    LoginSurvivesPassword,
+    /// A user that may only write a key gets its previous value.
+    PreviousWithoutRead,
+    /// Requests that were authorized earlier stay valid after one of the user's roles has lost a
+    /// permission.
+    KeepOldPass,
+    /// A node replaces its copy of the user table with an older table from a lagging learner.
+    TakeOlderTable,
+    /// An archiver continues after an incremental backup that the storage bucket has not stored.
+    AdvanceBeforeStored,
+    /// An archiver marks a chain of backups as usable before the chain's full backup is stored.
+    CompleteBeforeBase,
+    /// After a broken response, an archiver uploads different bytes under the same object names.
+    ReuseObjectName,
+    /// Extracting a backup from an archive mistakes a missing incremental backup for the end of the
+    /// backup chain.
+    SkipHole,
+    /// An archiver extends a chain of incremental backups although the cluster's log has diverged
+    /// from that chain.
+    JoinOtherHistory,
+    /// An archiver requests incremental backups only after the full backup is stored.
+    FollowAfterBase,
+    /// When an archiver deletes old backups, it also deletes those of another cluster.
+    ExpireOtherCluster,
+    /// When an archiver deletes old backups, it counts an incomplete backup chain as one of the two
+    /// that it keeps.
+    CountIncompleteChain,
+    /// A backup that is extracted up to a target revision includes the first command beyond that
+    /// revision.
+    StopOneCommandLate,
+    /// A restore from one backup chain ignores the higher revisions in the archive's other chains.
+    ForgetHighestRevision,
+    /// A restore skips revisions in proportion to the time since 2020, even for the time that
+    /// earlier restores have already skipped.
+    ForgetJumpedTime,
+    /// Readers see a revision with only half of its changes.
+    ShowHalfRevision,
+    /// A learner applies a large transaction although learners of older releases refuse it.
+    LargeTxnBeforeFormat,
+    /// An upgrade changes the cluster id that callers have seen.
+    ChangeClusterId,
+    /// An edit of the configuration file that a running proposer has seen is applied without a
+    /// majority of the previously listed proposers.
+    TrustSeenEdit,
+    /// A gateway whose memory is rolled back to an earlier state gives new commands the ids of old
+    /// commands.
+    CountWithoutTags,
+    /// A gateway whose memory is rolled back keeps sending messages that the leader drops as old.
+    StayMuteAfterRollback,
+    /// A gateway whose memory is rolled back treats a forgotten command as never applied.
+    ResendAfterRollback,
+    /// Learners confirm writes although their states differ and no majority shows which state is
+    /// right.
+    ConfirmInDispute,
+    /// A learner with gaps in its values lets a membership change remove the only learner that can
+    /// fill the gaps.
+    StoredWithHoles,
+    /// An acceptor mistakes an unreadable block after its last intact batch for the end of its
+    /// journal.
+    UnreadableIsEnd,
+    /// An acceptor skips a finished journal segment although the votes in it are not trimmed.
+    SkipUntrimmedSegment,
+    /// A node never reads a file again after a read error.
+    NeverReread,
+    /// An acceptor that has resumed its old storage identity ignores an epoch that names its
+    /// standby (replacement) identity.
+    ForgetStandby,
+    /// An acceptor abandons its journal to join an epoch that has already ended.
+    AdoptForOldEpoch,
+    /// An acceptor withholds trimmed votes that it still has on disk from a learner that has lost
+    /// those slots.
+    HideTrimmedVotes,
+    /// A backup that is rebuilt from the surviving acceptors' votes takes the vote with the lowest
+    /// ballot in each slot.
+    RecoverLowestBallot,
+    /// A learner never returns to a checkpoint that it once could not read.
+    LeaveStateAside,
+    /// A learner that repairs its log deletes a quarantined file before the new log has all slots
+    /// of that file.
+    DropAsideEarly,
+    /// A learner that repairs its files keeps all old files until it has copied the whole list of
+    /// values.
+    CopyWholeList,
+    /// A learner keeps an older state that it copied from another learner, although its own state
+    /// is readable again.
+    KeepOlderState,
+    /// A lagging learner requests a page of slots again while that page is still arriving.
+    AskWhileArriving,
+    /// A learner that is far behind fetches every page of votes from all acceptors.
+    FetchFromAll,
+    /// Leaders and gateways resend writes that are not lost, but only queued behind earlier writes.
+    ResendBehindBacklog,
+    /// A membership change never lengthens its pause in writing, so slow disks cannot catch up.
+    KeepShortDrain,
+    /// Learners do not log clock readings (ticks) more often after a lease is granted or before it
+    /// expires.
+    TickSlowlyAlways,
+    /// A learner sends its oldest snapshot and all later slots, in place of its current state.
+    SendOldestSnapshot,
+    /// A learner asks again for lost values that are still arriving.
+    AskValuesWhileArriving,
+    /// A learner that is far behind asks the leader to propose the missing slots again, although
+    /// another learner has them.
+    ResolveLongLag,
+    /// An archiver does not notice that the storage bucket has lost objects.
+    ListChainOnce,
+    /// Extracting a backup reports the archive as damaged when its storage bucket merely does not
+    /// respond.
+    CallOutageDamage,
+    /// Extracting a backup from an archive with two diverging histories picks one without asking
+    /// the operator.
+    MixHistories,
+    /// If a backup chain is damaged, extracting a backup does not try another chain that ends a
+    /// little earlier.
+    TryOneChain,
+    /// A delayed request to extend a login revives the login after it has expired.
+    ReviveLogin,
+    /// A node extends a login's lifetime only in its own memory, and not in the log.
+    ProlongOnlyHere,
+    /// A learner extends the lifetime of logins before all learners support that.
+    ProlongBeforeFormat,
+    /// A restored learner sends the restored state to other learners before it has stored the first
+    /// epoch.
+    ShareBackupEarly,
+    /// A restored learner that has lost its segments treats its own cluster as a foreign cluster.
+    DisownRestored,
+    /// A proposer answers each refusal to form a cluster with new requests.
+    FormAtEachAnswer,
+    /// A new machine votes before it runs.
+    AddAsVoter,
+    /// A machine gets its vote before its own learner has caught up.
+    PromoteBehind,
+    /// A change of the machines is confirmed before a quorum has joined the new epoch.
+    AnswerRemoveAtSeal,
+    /// A leader responds to a membership call without confirming with a quorum that its table of
+    /// machines is current.
+    JoinFromOldTable,
+    /// A new machine gets the number of a removed one.
+    ReuseNumber,
+    /// A machine that does not vote can lead.
+    LeadWithoutVote,
+    /// Machines connect to a newly added machine before it has joined.
+    DialBeforeStart,
+    /// The leader sends the nodes' shared key to the address of a machine that has already joined,
+    /// where a foreign process may now listen.
+    KeyAfterStart,
+    /// The first table of machines is built from the leader's configuration file, without the
+    /// agreement of a majority.
+    TableFromOneFile,
+    /// A configuration file that is older than the table of machines is treated as an edit of that
+    /// table.
+    OldFileIsAnEdit,
+    /// The configuration of a single machine changes the table of machines, without the agreement
+    /// of a majority.
+    CopyMovesItself,
+    /// When a machine moves, the others stop using its old address before it responds at the new
+    /// address.
+    MoveAtOnce,
+    /// A removed machine is admitted again when a new machine has been given its node ids.
+    AdmitByNodeId,
+    /// No node sends the epoch to a machine that knows none of the current members.
+    LeaveSleeperAlone,
+    /// A machine adopts the table of machines of another cluster.
+    EpochFromStranger,
+    /// A transaction is applied again although its idempotency key is remembered.
+    IgnoreTxnKey,
+    /// Another transaction with the same idempotency key gets the outcome of the first one.
+    KeyForAnyTxn,
+    /// A snapshot lacks the idempotency keys of transactions.
+    ForgetReceipts,
+    /// The outcome of a transaction is not remembered under its idempotency key if its conditions
+    /// did not hold.
+    ForgetElse,
+    /// A transaction that the store refuses still appends its values.
+    AppendWhenRefused,
+    /// A transaction's condition on the last index of the list of values always holds.
+    IgnoreLastIndex,
+    /// A stored log entry does not record which branch of a transaction has appended its values.
+    StoreWrongBranch,
+    /// The values of transactions are not copied into value files and backups.
+    DropTxnValues,
+    /// Values that transactions append count towards the eviction of sessions, although the thread
+    /// that renews leases during a slow slot cannot count them.
+    AgeByTxnValues,
+    /// A transaction that appends values or has an idempotency key is applied before its format
+    /// version is active.
+    ExtrasBeforeFormat,
+    /// A member that already has data refuses to start because its list of initial members names
+    /// only itself.
+    ListOverData,
+    /// A machine whose join was interrupted forms a cluster.
+    ForgetJoining,
+    /// A node starts with the data directory of one member at the address of another member.
+    StartAtAnyAddress,
+    /// A removed machine keeps serving its callers.
+    ServeWhenRemoved,
+    /// An accidentally formed second cluster keeps serving after a member of the original cluster
+    /// has contacted it.
+    ServeSecondCluster,
+    /// An outdated configuration file that lists a removed machine evicts the machine that now has
+    /// the same address.
+    OldLineEvicts,
+    /// An edit of the configuration file removes machines although another line of the same edit is
+    /// invalid.
+    ApplyHalfAnEdit,
+    /// When the names in a list of initial members have shifted by position, members are moved to
+    /// each other's addresses.
+    MoveByShiftedName,
+    /// A new machine does not learn the old address of a member that is about to move.
+    HideOpenMove,
+    /// Each clock reading (tick) gets a slot of its own at once, so small writes never find the
+    /// leader idle.
+    TickAtOnce,
+    /// The leader proposes every clock reading (tick) that names the same predecessor, although
+    /// only the first has an effect.
+    KeepEveryTick,
+    /// Lease renewals are queued behind the writes.
+    RenewBehindWrites,
+    /// Gateways and leaders keep 16 MiB in flight, however slow the links are.
+    IgnoreThroughput,
+    /// A gateway sends a queued write that can no longer finish before its deadline.
+    SendTooLate,
+    /// Phase 1 is given up while slow disks write the promises.
+    KeepShortPhase1,
+    /// A leader with long round trips to its quorum still proposes one slot at a time, and has only
+    /// one learner count the votes.
+    IgnoreDistance,
+    /// The leader delays its requests to a nearby acceptor, while a distant acceptor gets each
+    /// write at once.
+    WaitForFarAcceptor,
+    /// A round-trip time near the threshold makes the leader switch back and forth between its
+    /// modes for near and distant acceptors.
+    FlapWithDistance,
+    /// A learner with long round trips to its quorum still runs only one quorum query for
+    /// linearizable reads at a time.
+    ReadInTurn,
+    /// A query of the acceptors also serves the linearizable reads that arrived after the query
+    /// began.
+    CountOlderRound,
+    /// A cluster that was restored only as a rehearsal (a drill) may write into the backup archive
+    /// of the real cluster.
+    ArchiveTheDrill,
+    /// A learner fetches a value that it already has, while the votes for it are still in transit.
+    FetchOwnValue,
+    /// A proposer stops waiting for replies that need a long round trip.
+    ElectOnlyNearby,
+    /// A gateway whose queue is full of writes refuses lease renewals too.
+    CrowdOutRenewals,
+    /// A new leader keeps the term number that etcd's clients saw under the old leader.
+    KeepTerm,
+    /// A snapshot omits the term number that etcd's clients see.
+    ForgetTerm,
+    /// A stale learner's response carries the term number that another learner has announced.
+    BorrowTerm,
+    /// A restored cluster continues with the term number in its backup, and so repeats terms.
+    RepeatTerms,
+    /// Calls of etcd's API fail as soon as their node loses contact with the cluster, however
+    /// briefly.
+    FailInShortBreak,
+    /// The limit on the number of revisions never compacts the history.
+    KeepAllRevisions,
+    /// Values lose the leader's timestamp when they move into a value file or a backup.
+    DropStamp,
+    /// A named value is appended before the format version that allows names is active.
+    NameBeforeFormat,
+    /// A read of the list of values returns a value's name as a part of the value's JSON.
+    ShowNameAsValue,
+    /// A read that filters values by a name prefix also returns values with other names.
+    MatchAnyName,
+    /// The error for a reused idempotency key does not report the outcome of the key's first use.
+    HideFirstOutcome,
+    /// A user gets a second token before all learners can store one.
+    RotateBeforeFormat,
+    /// A lagging node still accepts writes with a token that a token rotation has revoked.
+    KeepOldToken,
+    /// During a steady flow of writes, a learner does not notice that the round trips to its quorum
+    /// have become long.
+    StayNearBesideWrites,
+    /// A proposer whose election timed out on a hanging disk begins the next election before other
+    /// proposers get a chance.
+    HoldElectionAgain,
+    /// A node looks for a relay while heartbeats are only queued behind long messages.
+    DetourOnFullLink,
+    /// An archiver believes that a chain of incremental backups continues after it has ended.
+    ForgetChainEnd,
+    /// A learner writes nothing until its disk has space for its whole backlog.
+    WriteBacklogAtOnce,
+    /// An archiver that stops relies on an old listing of the stored backups, instead of listing
+    /// them again.
+    StopWithoutListing,
+    /// An archiver reports its backup chain as complete after checking only the first of the
+    /// objects that may be missing.
+    JudgeOneObject,
+    /// An archiver that stops does not notice that its last incremental backup is not stored.
+    StopWhileBehind,
+    /// An archiver does not report that a backup chain has ended if the storage bucket fails at the
+    /// same time.
+    HideChainEnd,
+}
