@@ -1069,6 +1069,8 @@ paths:
                   change: {type: [object, "null"]}
                   file: {type: [object, "null"]}
                   machines: {type: [array, "null"], items: {type: object}}
+                  first_table: {type: array, items: {type: object}}
+                  has_node_certificates: {type: boolean}
                   unlisted: {type: object, additionalProperties: {type: integer}}
         default: {$ref: "#/components/responses/Problem"}
     post:

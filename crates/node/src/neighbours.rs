@@ -23,6 +23,7 @@ use super::life::SharedLife;
 use super::member_table::{self, SharedMemberTable};
 use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
+use super::proposer::ProposerHandle;
 use super::reload::FileText;
 
 /// The nodes of this process, the handles of those that have started, and the resources that they
@@ -135,6 +136,11 @@ impl Neighbours {
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         self.started_nodes.read().contains_key(&node)
+    }
+
+    /// Returns the proposer `node`, if it runs in this process and has started.
+    pub(super) fn proposer(&self, node: NodeId) -> Option<ProposerHandle> {
+        self.started_nodes.read().get(&node)?.inboxes.proposer.clone().map(ProposerHandle)
     }
 
     /// Returns the learner of this process that started first. Gateways in this process read long

@@ -203,7 +203,7 @@ impl PreparedNode {
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
-        machines::start(&shared, &gossip);
+        machines::start(&shared);
         super::archive_reports::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
         let serving = TaskTracker::new();

@@ -9,11 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::acceptor::EpochReply;
-use paxosd_core::paxos::edits::Edits;
+use paxosd_core::paxos::coordinator::{self, Context, Coordinator};
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::gateway::{self, Gateway};
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{self, Verdict};
+use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, Space, ToAcceptor, ToProposer};
 use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
 use paxosd_core::paxos::standby::Rereads;
@@ -243,8 +244,8 @@ impl Host {
 #[derive(Debug)]
 pub(crate) struct ProposerHost {
     pub(crate) proposer: Proposer,
-    /// What has changed in its configuration file.
-    pub(crate) edits: Edits,
+    /// Sequences the changes of the members. Whoever calls it carries out its effects.
+    pub(crate) coordinator: Coordinator,
     /// The other nodes of its process.
     near: BTreeSet<NodeId>,
     /// The epoch of the messages that are sent now.
@@ -267,6 +268,20 @@ fn stepping_clock_ms(clock_ms_at_zero: u64, now: Instant) -> u64 {
 }
 
 impl ProposerHost {
+    /// Calls the coordinator with its context. Returns the result and the effects. The proposer
+    /// needs a turn afterwards.
+    pub(crate) fn coordinate<T>(
+        &mut self,
+        now: Instant,
+        member_table: Option<&LocalMemberTable>,
+        call: impl FnOnce(&mut Coordinator, &mut Context<'_>, &mut Vec<coordinator::Effect>) -> T,
+    ) -> (T, Vec<coordinator::Effect>) {
+        let leader = self.proposer.status(now).leader;
+        let mut context = Context { now, proposer: &mut self.proposer, leader, member_table };
+        let mut effects = Vec::new();
+        (call(&mut self.coordinator, &mut context, &mut effects), effects)
+    }
+
     fn turn(&mut self, now: Instant, arrivals: Vec<Arrival>) -> Vec<Output> {
         let mut effects = Vec::new();
         let proposer = &mut self.proposer;
@@ -316,7 +331,7 @@ impl ProposerHost {
             proposer::Effect::Event(event) => Output::Event(event),
             proposer::Effect::Epoch(epoch) => {
                 self.epoch = Some(epoch.id());
-                self.edits.settle(&epoch);
+                self.coordinator.on_epoch(&epoch);
                 Output::Epoch(epoch)
             }
             proposer::Effect::Left => Output::Left,
@@ -325,18 +340,18 @@ impl ProposerHost {
     }
 }
 
-/// A proposer that is told its peers. Its configuration file lists the members `file`.
+/// A proposer that is told its peers.
 pub(crate) fn start_proposer(
     mut proposer: Proposer,
-    file: Members,
+    coordinator: Coordinator,
     near: BTreeSet<NodeId>,
     known: Known,
     clock_ms_at_zero: u64,
     now: Instant,
 ) -> Host {
     proposer.step(now, proposer::Input::Peers(known.peers(near.clone())), &mut Vec::new());
-    let edits = Edits::new(file);
-    Host::Proposer(Box::new(ProposerHost { proposer, edits, near, epoch: None, clock_ms_at_zero }))
+    let host = ProposerHost { proposer, coordinator, near, epoch: None, clock_ms_at_zero };
+    Host::Proposer(Box::new(host))
 }
 
 /// A gateway.

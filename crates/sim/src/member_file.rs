@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxosd_core::paxos::coordinator::{Effect, Event, Observation};
 use paxosd_core::paxos::edits::{KnownFile, OtherNodes, RECORD_KEY, REPORT_KEY};
 use paxosd_core::paxos::proposer::{ChangeRefusal, Members};
 use paxosd_core::paxos::state_machine::Delivered;
@@ -132,7 +133,7 @@ impl World {
         let listing = self.listing_of(proposer);
         let host = self.nodes.get_mut(&proposer).and_then(|node| node.host.as_mut());
         if let Some(Host::Proposer(host)) = host {
-            host.edits.follow(members, host.proposer.formed());
+            host.coordinator.on_file(members, host.proposer.formed());
             host.proposer.set_file(listing);
         }
     }
@@ -163,25 +164,30 @@ impl World {
         }
     }
 
-    /// A proposer publishes its reports and reads the others. Returns its epoch and the next
-    /// members, if it has begun to carry out a plan.
+    /// Gives the coordinator of a proposer a round. Returns the epoch and the next members, if the
+    /// proposer has begun to carry out a plan.
     fn compare_file(&mut self, id: NodeId) -> Option<(Epoch, Members)> {
-        let proposers = self.other_proposers(id);
         let node = self.nodes.get_mut(&id)?;
         let (Some(Host::Proposer(host)), Some(gossip)) = (&mut node.host, &mut node.gossip) else {
             return None;
         };
         let (epoch, file) = (host.proposer.formed()?.clone(), host.proposer.file()?);
-        for (key, report) in [(REPORT_KEY, host.edits.report(&epoch)), (RECORD_KEY, file.report())]
-        {
-            gossip.publish(key, &report).expect("a report fits into gossip");
-        }
         let view = gossip.view(self.now);
-        let (reports, up) = (view.published(REPORT_KEY), view.alive());
-        let others = OtherNodes { proposers, reports, up, unlisted_leader: None };
-        let seen = host.edits.pending(&epoch, &others);
-        let plan = file.plan(&epoch, seen, &others, &view.published(RECORD_KEY))?;
-        let begun = host.proposer.follow_file(self.now, &plan);
+        let mut observed = Observation::of_gossip(|key| view.published(key));
+        observed.alive = view.alive();
+        let ((), effects) = host.coordinate(self.now, None, |coordinator, context, out| {
+            coordinator.observe(context, observed, out);
+            coordinator.run_round(context, out);
+        });
+        let mut attempt = None;
+        for effect in effects {
+            if let Effect::Publish(key, report) = effect {
+                gossip.publish(key, &report).expect("a report fits into gossip");
+            } else if let Effect::Event(Event::FileEdited { plan, begun }) = effect {
+                attempt = begun.map(|begun| (plan, begun));
+            }
+        }
+        let (plan, begun) = attempt?;
         self.files.is_refused |= begun == Err(ChangeRefusal::Nobody);
         begun.ok()?;
         let ballot = host.proposer.status(self.now).leader?;
@@ -191,7 +197,8 @@ impl World {
         Some((epoch, plan.edit.next))
     }
 
-    /// The same for a proposer whose file lists only itself, one acceptor and one learner.
+    /// Lets a proposer publish a file that lists only itself, one acceptor and one learner, and
+    /// checks that it could not apply that file.
     fn compare_wrong_file(&mut self, id: NodeId) -> Option<()> {
         let Members { mut acceptors, mut learners } = self.file_of(id);
         let (acceptor, learner) = acceptors.pop_first().zip(learners.pop_first())?;
@@ -205,7 +212,7 @@ impl World {
             (learner.node(), Role::Learner),
         ];
         let file = host.proposer.file()?.with_listing(listed.into_iter().collect());
-        let (epoch, mut edits) = (host.proposer.formed()?, host.edits.clone());
+        let (epoch, mut edits) = (host.proposer.formed()?, host.coordinator.edits().clone());
         edits.follow(Members { acceptors: [acceptor].into(), learners: [learner].into() }, None);
         for (key, report) in [(REPORT_KEY, edits.report(epoch)), (RECORD_KEY, file.report())] {
             gossip.publish(key, &report).expect("a report fits into gossip");
@@ -233,7 +240,8 @@ impl World {
     fn is_edit_remembered(&self) -> bool {
         self.nodes.values().any(|node| {
             let Some(Host::Proposer(host)) = &node.host else { return false };
-            let is_pending = |epoch| host.edits.pending(epoch, &OtherNodes::default()).is_some();
+            let is_pending =
+                |epoch| host.coordinator.edits().pending(epoch, &OtherNodes::default()).is_some();
             host.proposer.formed().is_none_or(is_pending)
         })
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use paxosd_core::paxos::acceptor::AcceptorConfig;
+use paxosd_core::paxos::coordinator::Coordinator;
 use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
 use paxosd_core::paxos::journal::StorageError;
 use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
@@ -58,7 +59,7 @@ impl World {
         }
         start_proposer(
             proposer.with_command_bytes_max(options.command_bytes_max()),
-            self.file_of(me.node()),
+            Coordinator::new(me, self.file_of(me.node()), Vec::new()),
             self.neighbours(me.node()).into_iter().collect(),
             self.known_to(me.node()),
             clock_ms_at_zero,

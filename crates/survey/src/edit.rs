@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The change that a proposer's configuration file requests. All fields hold names of nodes, except
-/// `moves`, which holds names of machines.
+/// The change that a proposer's configuration file requests. The fields hold names of nodes, unless
+/// they speak of machines.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PendingEdit {
     /// The new members.
@@ -22,6 +22,14 @@ pub struct PendingEdit {
     /// proposers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_by: Vec<String>,
+    /// The machines that the change removes, although a call has added them and they were running.
+    /// If there are any, only `members apply` or `members remove` carries out the change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<String>,
+    /// The machines that the change removes, that a call has added, and that have not been down for
+    /// long. The change waits a few seconds to see whether they are only restarting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub may_be_restarting: Vec<String>,
 }
 
 impl PendingEdit {

@@ -37,6 +37,7 @@ mod live;
 mod logins;
 mod measured;
 mod members;
+mod members_response;
 mod progress;
 mod sample;
 mod surveyor;
@@ -64,6 +65,8 @@ pub use logins::{FailingLogins, Opening};
 #[doc(hidden)]
 pub use measured::{Histogram, Measured};
 pub use members::id_in;
+#[doc(hidden)]
+pub use members_response::{MembersResponse, RunningChange};
 use paxosd_config::{Config, MachineConfig, NodeConfig, NodeEndpoint};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;

@@ -34,6 +34,9 @@ pub struct TableMachine {
     /// Whether `paxosd init` has added a machine that will replace this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_successor: bool,
+    /// The names of the machines that leave when this machine gets its vote.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
 }
 
 /// How far a machine is in becoming a voting member.
@@ -53,10 +56,14 @@ pub enum MachineStage {
 }
 
 impl TableMachine {
-    /// Describes the machine's name, address and stage, for people.
+    /// Describes the machine's name, address and stage, and which machines it will replace.
     #[must_use]
     pub fn sentence(&self) -> String {
-        format!("{} at {} {}", self.label(), self.peer_url, self.stage.words())
+        let sentence = format!("{} at {} {}", self.label(), self.peer_url, self.stage.words());
+        if self.replaces.is_empty() {
+            return sentence;
+        }
+        format!("{sentence}, and will replace {}", self.replaces.join(", "))
     }
 
     /// Returns the machine's name, followed by its name in etcd's API if that differs.

@@ -18,7 +18,6 @@ use paxosd_node::client::problem::stopping;
 use paxosd_node::learner::{Origin, Wanted};
 use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
-use paxosd_node::proposer::file;
 use paxosd_node::ring::{Entry, Sample};
 use paxosd_survey::Brief;
 use paxosd_survey::cluster::Value;
@@ -125,8 +124,12 @@ impl AdminService {
     async fn brief_status(&self) -> Option<Brief> {
         let shared = &self.shared;
         let role_fields = self.brief_with_role_fields().await?;
-        let pending_edit = file::pending(shared, &self.roles, &self.gossip).await;
-        let pending_edit = pending_edit.or(report::pending_edit(shared, &self.gossip).await);
+        let pending_edit = match &self.roles.proposer {
+            Some(proposer) => {
+                report::pending_edit(shared, &proposer.coordinator_status(&self.gossip).await?)
+            }
+            None => None,
+        };
         let capacity = capacity(shared, &self.roles).await;
         let archive = shared.metrics.archive();
         let now_ms = shared.clock.unix_ms();

@@ -2,35 +2,28 @@
 //! table lists the machines of the cluster, and is part of each epoch.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_core::paxos::machines::{
-    CallRefusal, FileEdit, LocalMemberTable, MACHINES_KEY, MemberCall,
-};
+use paxosd_core::paxos::coordinator::ForwardedCall;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::types::Epoch;
 use paxosd_core::types::machines::Entry;
 use paxosd_http::body::{BodyLimit, json as json_response, read_json};
 use paxosd_http::tls::{Certificate, Secured};
-use paxosd_http::{Caller, Needs, Problem, Query};
+use paxosd_http::{Caller, Needs, Problem};
 use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
-use paxosd_node::gossip::Call;
-use paxosd_node::machines::calls::{
-    CallRequest, CallResponse, address_fault, ask_leader, run_here,
-};
+use paxosd_node::machines::calls::{CallRequest, CallResponse, address_fault, ask_leader};
 use paxosd_node::machines::epochs::{self, KnownEpoch};
 use paxosd_node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
 use paxosd_storage::member_table::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::members::{DEFAULT_CHANGE_TIMEOUT_MS, outcome_unknown};
+use super::members::change_timeout;
 use super::{AdminService, MembersService};
-use crate::request::{
-    millis_option, parse_object, read_json_body, read_node_call_body, timeout_or_default,
-};
+use crate::request::{parse_object, read_json_body, read_node_call_body};
 use crate::response::HttpResult;
 
 /// The body limit for join requests. It is small, because unauthenticated callers may send them.
@@ -49,40 +42,37 @@ impl MembersService {
     /// Handles `POST /members/machines`: reads or changes the cluster's table of machines. Any
     /// proposer accepts the call, and forwards it to the leader.
     pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
-        let timeout = timeout_or_default(
-            millis_option(Query::of(request.uri()), "timeout_ms")?,
-            DEFAULT_CHANGE_TIMEOUT_MS,
-        );
+        let timeout = change_timeout(&request)?;
         let body: CallRequest =
             parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         Origin::name_object(Some(body.call.to_string()));
-        let mut files_agree = self.shared.config().lines().is_some();
         match &body.call {
             // These calls are allowed without the setting `api.admin_calls`, because they do not
-            // let the caller choose the members.
-            MemberCall::Read | MemberCall::Arrive(..) => {}
+            // let the caller choose the members. The leader applies an edit only if most machines
+            // report it.
+            MemberCall::Read | MemberCall::Arrive(..) | MemberCall::Edit(..) => {}
             MemberCall::Start(_, name) => check_machine_name(name.as_deref())?,
-            MemberCall::Edit(epoch, edit) => {
-                files_agree = self.do_enough_machines_report_edit(*epoch, edit).await;
-            }
             MemberCall::Add(_)
             | MemberCall::Promote(_)
             | MemberCall::Update(..)
-            | MemberCall::Remove(_) => self.check_admin_call_allowed(&request)?,
+            | MemberCall::Remove(_)
+            | MemberCall::RemoveAll(_) => self.check_admin_call_allowed(&request)?,
         }
         // The call may remove this machine from the cluster. While `_call_guard` is held, the
         // machine keeps serving, so that it can still send the response.
         let _call_guard = self.shared.life.member_call().await;
-        let response = if !files_agree {
+        let CallRequest { call, has_begun } = body;
+        let response = if self.shared.config().lines().is_none() {
             CallResponse { result: Err(CallRefusal::FilesDiffer), has_begun: false }
-        } else if let Some(why) = address_fault(&self.shared, &body.call) {
+        } else if let Some(why) = address_fault(&self.shared, &call) {
             return Err(Problem::unprocessable("No machine can have this address").detail(why));
-        } else if body.has_begun.is_some() {
+        } else if let Some(has_begun) = has_begun {
             // Another node has forwarded the call here, because it takes this node for the leader.
             // Do not forward the call again.
-            self.run_member_call_locally(body, timeout).await?
+            let forwarded = ForwardedCall { call, has_begun, timeout };
+            self.proposer.decide_call(&self.gossip, forwarded).await.ok_or_else(stopping)?.into()
         } else {
-            ask_leader(&self.shared, body.call, timeout).await
+            ask_leader(&self.shared, call, timeout).await
         };
         let status = match response.result {
             Ok(_) => StatusCode::OK,
@@ -90,32 +80,6 @@ impl MembersService {
             Err(_) => StatusCode::CONFLICT,
         };
         Ok(json_response(status, &response))
-    }
-
-    /// Applies the member changes in this leader's configuration file, because an operator has
-    /// asked for it. This skips the usual check that enough machines have the same file.
-    pub(super) async fn force_config_file_edit(
-        &self,
-        member_table: LocalMemberTable,
-        timeout: Duration,
-    ) -> HttpResult {
-        let call = MemberCall::Edit(member_table.epoch().number(), member_table.edit().clone());
-        Origin::name_object(Some(call.to_string()));
-        let response =
-            self.run_member_call_locally(CallRequest { call, has_begun: None }, timeout).await?;
-        match response.result {
-            Ok(_)
-                if self.shared.member_table().is_some_and(|current| !current.edit().is_empty()) =>
-            {
-                Err(Problem::conflict("The members have changed meanwhile")
-                    .hint("look at GET /members, and decide again"))
-            }
-            Ok(_) => self.members().await,
-            Err(_) if response.is_unknown() => Err(outcome_unknown("The change is not over yet")),
-            Err(why) => {
-                Err(Problem::conflict("The file cannot be applied yet").detail(why.to_string()))
-            }
-        }
     }
 
     /// Handles `POST /members/join`: responds to a machine that wants to join the cluster.
@@ -170,30 +134,6 @@ impl MembersService {
                 .detail("only machines make this call, with TLS and the certificate of a peer")),
             certificate => Ok(certificate),
         }
-    }
-
-    /// Runs a request to read or change the table of machines on this node's proposer, without
-    /// forwarding it to another node.
-    async fn run_member_call_locally(
-        &self,
-        request: CallRequest,
-        timeout: Duration,
-    ) -> Result<CallResponse, Problem> {
-        run_here((&self.shared, &self.proposer, &self.gossip), request, timeout)
-            .await
-            .ok_or_else(stopping)
-    }
-
-    /// Returns whether enough machines report, by gossip, that their configuration file contains
-    /// the membership change `edit`. The leader counts these reports itself, and does not trust the
-    /// caller. An edit for an earlier epoch returns `true`, because it changes nothing.
-    async fn do_enough_machines_report_edit(&self, epoch: u64, edit: &FileEdit) -> bool {
-        let known = self.gossip.ask(Call::View).await.zip(self.shared.member_table());
-        known.is_some_and(|(view, member_table)| {
-            epoch < member_table.epoch().number()
-                || epoch == member_table.epoch().number()
-                    && member_table.unconfirmed_by(edit, &view.published(MACHINES_KEY)).is_empty()
-        })
     }
 }
 

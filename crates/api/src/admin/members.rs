@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_core::paxos::edits::{Edit, Edits};
+use paxosd_core::paxos::coordinator::{self, CoordinatorStatus, RequestFailure};
+use paxosd_core::paxos::machines::MemberCall;
 use paxosd_core::paxos::proposer::{
-    ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members, ProposerStatus,
+    ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus,
 };
 use paxosd_core::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
 use paxosd_http::body::{check_json, json as json_response};
@@ -19,24 +20,15 @@ use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip::{Call, GossipHandle};
 use paxosd_node::machines::report;
-use paxosd_node::proposer::{ProposerHandle, file};
-use paxosd_survey::id_in;
+use paxosd_node::proposer::ProposerHandle;
+use paxosd_survey::{MembersResponse, RunningChange, id_in};
 use serde::Deserialize;
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
 use crate::request::{millis_option, parse_object, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
 
-/// How often a handler polls the proposer while it waits for a change to start or finish.
-const PROPOSER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// How long a request to change the members waits for this proposer to be elected, and to learn the
-/// cluster's data format version. The request fails at once if another proposer leads.
-const ELECTION_WAIT_MAX: Duration = Duration::from_secs(2);
-
 /// How long a request waits for a membership change, unless `?timeout_ms=` sets another time.
-pub(super) const DEFAULT_CHANGE_TIMEOUT_MS: u64 = 30_000;
+const DEFAULT_CHANGE_TIMEOUT_MS: u64 = 30_000;
 
 /// The body of `POST /members`.
 #[derive(Debug, Deserialize)]
@@ -85,14 +77,13 @@ impl MembersService {
     /// Handles `GET /members`: returns the members, and the progress of a running change.
     pub(crate) async fn members(&self) -> HttpResult {
         let (epoch, status) = self.epoch_and_status().await?;
-        Ok(json_response(StatusCode::OK, &self.members_body(&epoch, &status).await))
+        Ok(json_response(StatusCode::OK, &self.members_body(&epoch, &status).await?))
     }
 
     /// Handles `POST /members`: changes the members, and responds when the change has finished.
     pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_call_allowed(&request)?;
-        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
+        let timeout = change_timeout(&request)?;
         let body = read_json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_object(&body)?;
         let (current, status) = self.epoch_and_status().await?;
@@ -113,142 +104,64 @@ impl MembersService {
         let epoch = wanted.epoch.unwrap_or_else(|| current.number());
 
         self.audit_member_change(&Members::of(&current), &members, &renewed);
-        let request = ChangeMembers { epoch, members, renewed };
-        let election_deadline = deadline.min(Instant::now() + ELECTION_WAIT_MAX);
-        loop {
-            let started = self.proposer.change(request.clone()).await.ok_or_else(stopping)?;
-            let Err(refusal) = started else { break };
-            let is_transient = match refusal {
-                // After each membership change, this proposer must be elected again. So keep
-                // waiting, unless another proposer leads.
-                ChangeRefusal::NotLeader => {
-                    self.shared.leader_node().is_none_or(|leader| leader == self.shared.me.id)
-                }
-                // A new leader does not know the cluster's data format version yet. The learners
-                // report it a moment later.
-                ChangeRefusal::Format(_) => true,
-                ChangeRefusal::OtherEpoch(_) | ChangeRefusal::Busy | ChangeRefusal::Nobody => false,
-            };
-            if !is_transient || Instant::now() >= election_deadline {
-                let problem = self.refusal_error(&refusal);
-                return Err(if refusal == ChangeRefusal::Busy {
-                    let waits = self.describe_blocking_nodes(&status);
-                    problem.detail(format!("another change is under way, and {waits}"))
-                } else {
-                    problem
-                });
+        let change = coordinator::Request::ChangeMembers(ChangeMembers { epoch, members, renewed });
+        match self.run(change, timeout).await? {
+            Ok(()) => self.members().await,
+            Err(failure @ RequestFailure::Refused(ChangeRefusal::Busy)) => {
+                let waits = self.describe_blocking_nodes(status.change.as_ref());
+                let detail = format!("another change is under way, and {waits}");
+                Err(self.failure_error(&failure).detail(detail))
             }
-            sleep(PROPOSER_POLL_INTERVAL).await;
+            Err(failure) => Err(self.failure_error(&failure)),
         }
-        self.wait_for_change(epoch, &request.members, deadline).await
     }
 
-    /// Handles `POST /members/apply`: forces the cluster to adopt the members in this leader's
-    /// configuration file. Normally the leader waits until enough proposers report the same file.
-    /// Responds when the change has finished.
+    /// Handles `POST /members/apply`: makes the cluster adopt the members in this leader's
+    /// configuration file, although the edit would otherwise wait for other proposers or for this
+    /// confirmation. Responds when the change has finished.
     ///
     /// The caller does not choose the members, so the call needs no `api.admin_calls`.
     pub(crate) async fn apply_config_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
-        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
-        let start_deadline = deadline.min(Instant::now() + ELECTION_WAIT_MAX);
-        loop {
-            let (epoch, status) = self.epoch_and_status().await?;
-            if !status.is_leader {
-                return Err(self.refusal_error(&ChangeRefusal::NotLeader));
-            }
-            if let Some(member_table) = self.shared.member_table() {
-                return self
-                    .force_config_file_edit(
-                        member_table,
-                        timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS),
-                    )
-                    .await;
-            }
-            let plan = file::plan(&self.shared, &self.proposer, &self.gossip, &epoch).await;
-            let current = Members::of(&epoch);
-            let plan =
-                plan.filter(|plan| plan.edit.next != current || !plan.unconfirmed_by.is_empty());
-            let Some(plan) = plan else {
-                return self.members().await;
-            };
-            let Edit { next, waits_for } = plan.edit.clone();
-            self.audit_member_change(&current, &next, &BTreeSet::new());
-            let is_under_way =
-                status.change.is_some_and(|change| !change.is_over && change.members == next)
-                    && next != current;
-            let started = self.proposer.follow_file(plan.confirmed()).await.ok_or_else(stopping)?;
-            let Some(refusal) = started.err().filter(|_| !is_under_way) else {
-                if next == current {
-                    // The edit of the configuration file leaves the members the same, so there is
-                    // no new epoch to wait for. Instead, poll until the replicated log has recorded
-                    // the edit, after which `plan` is `None`.
-                    if Instant::now() >= deadline {
-                        return Err(outcome_unknown("The log does not have the file yet"));
-                    }
-                    sleep(PROPOSER_POLL_INTERVAL).await;
-                    continue;
-                }
-                return self.wait_for_change(epoch.number(), &next, deadline).await;
-            };
-            // Retry for a moment: the other proposers report their configuration files only once a
-            // second.
-            if Instant::now() < start_deadline {
-                sleep(PROPOSER_POLL_INTERVAL).await;
-            } else if waits_for.is_empty() {
-                return Err(self.refusal_error(&refusal));
-            } else {
-                return Err(Problem::conflict("The file cannot be applied yet")
-                    .detail(format!(
-                        "it waits for {}",
-                        self.node_names(waits_for.into_iter()).join(", ")
-                    ))
-                    .hint("give all nodes the same file, and start those that it lists"));
-            }
+        let timeout = change_timeout(&request)?;
+        let (epoch, _) = self.epoch_and_status().await?;
+        let pending = self.coordinator_status().await?;
+        if let Some(plan) = &pending.file_plan {
+            self.audit_member_change(&Members::of(&epoch), &plan.edit.next, &BTreeSet::new());
+        } else if let Some(edit) = pending.table_edit {
+            Origin::name_object(Some(MemberCall::Edit(epoch.number(), edit.lines).to_string()));
         }
+        let result = self.run(coordinator::Request::ApplyFile, timeout).await?;
+        result.map_err(|failure| self.failure_error(&failure))?;
+        self.members().await
     }
 
     /// Handles `POST /members/leader`: hands the leadership to another proposer, and responds when
     /// that proposer leads.
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_call_allowed(&request)?;
-        let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
-        let deadline = Instant::now() + timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS);
+        let timeout = change_timeout(&request)?;
         let LeaderBody { leader } =
             parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let successor = self.find_proposer(&leader)?;
-        let name = self.shared.name_of(successor);
         Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
-        let previous_ballot = self.shared.leader();
-        if let Err(refusal) =
-            self.proposer.hand_over(ProposerId(successor)).await.ok_or_else(stopping)?
-        {
-            let refusal = match refusal {
-                HandOverRefusal::NotLeader => ChangeRefusal::NotLeader,
-                HandOverRefusal::Unreachable => {
-                    return Err(Problem::conflict("That proposer does not answer")
-                        .detail(format!("the leader has no link to {name}"))
-                        .hint("start it, or name another one"));
-                }
-                HandOverRefusal::Busy | _ => ChangeRefusal::Busy,
-            };
-            return Err(self.refusal_error(&refusal));
-        }
-        loop {
-            let leader = self.shared.leader();
-            if leader.is_some_and(|ballot| ballot.proposer.node() == successor) {
-                return self.members().await;
-            }
-            // If another proposer, possibly the previous leader, now leads with a higher ballot,
-            // the requested successor has lost the election, and waiting longer is useless.
-            if leader > previous_ballot || Instant::now() >= deadline {
-                return Err(Problem::gateway_timeout("That proposer has not taken over")
-                    .detail(format!("{name} was asked to lead, and does not"))
-                    .hint(format!("`paxosd logs {name}` shows whether it reaches the acceptors")));
-            }
-            sleep(PROPOSER_POLL_INTERVAL).await;
-        }
+        let result =
+            self.run(coordinator::Request::MoveLeader(ProposerId(successor)), timeout).await?;
+        result.map_err(|failure| self.failure_error(&failure))?;
+        self.members().await
+    }
+
+    /// Lets the coordinator run `request`, and returns its result. Fails if the node is stopping.
+    async fn run(
+        &self,
+        request: coordinator::Request,
+        timeout: Duration,
+    ) -> Result<Result<(), RequestFailure>, Problem> {
+        self.proposer.run_request(&self.gossip, request, timeout).await.ok_or_else(stopping)
+    }
+
+    async fn coordinator_status(&self) -> Result<CoordinatorStatus, Problem> {
+        self.proposer.coordinator_status(&self.gossip).await.ok_or_else(stopping)
     }
 
     /// Records in the audit trail which members the current call adds or removes. `renewed` are the
@@ -286,34 +199,6 @@ impl MembersService {
         })
     }
 
-    /// Waits until a newer epoch has replaced the epoch numbered `epoch`, and returns the response.
-    /// Fails if the new members are not `next`, or if the leader abandons the change.
-    async fn wait_for_change(&self, epoch: u64, next: &Members, deadline: Instant) -> HttpResult {
-        loop {
-            let (current, status) = self.epoch_and_status().await?;
-            if current.number() > epoch && Members::of(&current) != *next {
-                return Err(self.refusal_error(&ChangeRefusal::OtherEpoch(current.number())));
-            }
-            if current.number() > epoch {
-                return Ok(json_response(
-                    StatusCode::OK,
-                    &self.members_body(&current, &status).await,
-                ));
-            }
-            match &status.change {
-                Some(change) if change.is_over => return Err(self.abandoned_change_error(change)),
-                None if !status.is_leader => {
-                    return Err(outcome_unknown("This proposer no longer leads"));
-                }
-                Some(_) | None if Instant::now() >= deadline => {
-                    return Err(outcome_unknown("The change is not over yet")
-                        .detail(self.describe_blocking_nodes(&status)));
-                }
-                Some(_) | None => sleep(PROPOSER_POLL_INTERVAL).await,
-            }
-        }
-    }
-
     /// Rejects an anonymous caller unless `api.admin_calls` is set. Without tokens, anyone who
     /// reaches the port could otherwise take the cluster apart.
     pub(super) fn check_admin_call_allowed(
@@ -332,52 +217,51 @@ impl MembersService {
     /// Returns the proposer's epoch and status. Fails with 503 before the cluster has formed.
     async fn epoch_and_status(&self) -> Result<(Epoch, ProposerStatus), Problem> {
         let (epoch, status) = self.proposer.members().await.ok_or_else(stopping)?;
-        let epoch = epoch.ok_or_else(|| {
-            Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1))
-        })?;
-        Ok((epoch, status))
+        Ok((epoch.ok_or_else(not_formed_error)?, status))
     }
 
     /// Builds the body of `GET /members`.
-    async fn members_body(&self, epoch: &Epoch, status: &ProposerStatus) -> Value {
-        let edits = self.proposer.edits().await;
-        let plan = file::plan(&self.shared, &self.proposer, &self.gossip, epoch).await;
-        let edit = plan.as_ref().map(|plan| &plan.edit);
-        let (unused, waiting) =
-            self.former_and_joining_acceptors(epoch, status, edits.as_ref(), edit).await;
-        let edit = plan.and_then(|plan| file::shown(&self.shared, &plan, epoch));
-        let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
-        let change = status.change.as_ref().map(|change| {
-            json!({
-                "acceptors": self.node_names(change.members.acceptors.iter().map(|it| it.node())),
-                "learners": self.node_names(change.members.learners.iter().map(|it| it.node())),
-                "waits_for": self.node_names(blocking_nodes(change)),
-                "given_up": change.is_over,
-            })
+    async fn members_body(
+        &self,
+        epoch: &Epoch,
+        status: &ProposerStatus,
+    ) -> Result<MembersResponse, Problem> {
+        let shared = &self.shared;
+        let pending = self.coordinator_status().await?;
+        let (unused, waiting) = self.former_and_joining_acceptors(epoch, status, &pending).await;
+        let change = status.change.as_ref().map(|change| RunningChange {
+            acceptors: self.node_names(change.members.acceptors.iter().map(|id| id.node())),
+            learners: self.node_names(change.members.learners.iter().map(|id| id.node())),
+            waits_for: self.node_names(blocking_nodes(change)),
+            given_up: change.is_over,
         });
         // Report acceptors as unused only if the members are final: this leader has had a slot of
         // its own chosen (`is_settled`), and no change is running. Until then, another leader may
         // still start an epoch with other acceptors.
         let are_members_final =
-            status.is_settled && status.change.as_ref().is_none_or(|it| it.is_over);
-        let known = self.shared.peers.known();
-        let learners = known.learners();
-        let members = epoch.acceptors.keys().map(|it| it.node());
-        let members = members.chain(epoch.learners.iter().map(|it| it.node()));
-        json!({
-            "unlisted": self.shared.unlisted(members.chain(known.0.keys().copied())),
-            "epoch": epoch.number(),
-            "unused_acceptors": are_members_final.then(|| self.node_names(unused.into_iter())),
-            "waiting_acceptors": self.node_names(waiting.into_iter()),
-            "other_learners":
-                self.node_names(learners.difference(&epoch.learners).map(|it| it.node())),
-            "leader": self.shared.leader_node().map(|node| self.shared.name_of(node)),
-            "acceptors": self.node_names(epoch.acceptors.keys().map(|it| it.node())),
-            "learners": self.node_names(epoch.learners.iter().map(|it| it.node())),
-            "is_leader": status.is_leader,
-            "change": change,
-            "file": edit,
-            "machines": report::table(&self.shared).map(|it| it.machines),
+            status.is_settled && status.change.as_ref().is_none_or(|change| change.is_over);
+        let known = shared.peers.known().clone();
+        let acceptors = || epoch.acceptors.keys().map(|id| id.node());
+        let learners = || epoch.learners.iter().map(|id| id.node());
+        let unlisted =
+            shared.unlisted(acceptors().chain(learners()).chain(known.0.keys().copied()));
+        let first_table = pending.first_table.as_ref();
+        Ok(MembersResponse {
+            epoch: epoch.number(),
+            acceptors: self.node_names(acceptors()),
+            learners: self.node_names(learners()),
+            unused_acceptors: are_members_final.then(|| self.node_names(unused.into_iter())),
+            waiting_acceptors: self.node_names(waiting.into_iter()),
+            other_learners: self
+                .node_names(known.learners().difference(&epoch.learners).map(|id| id.node())),
+            unlisted: unlisted.into_iter().map(|(name, id)| (name, id.into())).collect(),
+            leader: shared.leader_node().map(|node| shared.name_of(node)),
+            is_leader: status.is_leader,
+            change,
+            file: report::pending_edit(shared, &pending),
+            machines: report::table(shared).map(|table| table.machines),
+            first_table: first_table.map(|table| report::first_table(shared, table, epoch)),
+            has_node_certificates: !shared.config().tls.ca_file.is_empty(),
         })
     }
 
@@ -387,8 +271,7 @@ impl MembersService {
         &self,
         epoch: &Epoch,
         status: &ProposerStatus,
-        edits: Option<&Edits>,
-        edit: Option<&Edit>,
+        pending: &CoordinatorStatus,
     ) -> (Vec<NodeId>, Vec<NodeId>) {
         let view = self.gossip.ask(Call::View).await;
         // An acceptor that has ever made a promise was once a member. Ask gossip, because a
@@ -400,14 +283,14 @@ impl MembersService {
                 .and_then(|status| status.metadata.get("promised"))
                 .is_some_and(|number| number != "0")
         };
-        let next = edit.map(|edit| &edit.next).into_iter();
+        let next = pending.file_plan.iter().map(|plan| &plan.edit.next);
         let next = next.chain(status.change.iter().map(|change| &change.members));
         let joining: BTreeSet<NodeId> =
             next.flat_map(|it| &it.acceptors).map(|it| it.node()).collect();
         let known = self.shared.peers.known().acceptors();
         let others = known.into_iter().filter(|acceptor| !epoch.acceptors.contains_key(acceptor));
         others.map(AcceptorId::node).partition(|&node| {
-            let has_voted = edits.is_some_and(|edits| edits.has_voted(node)) || has_promised(node);
+            let has_voted = pending.edits.has_voted(node) || has_promised(node);
             has_voted && !joining.contains(&node)
         })
     }
@@ -417,7 +300,8 @@ impl MembersService {
     }
 
     /// Resolves node names or ids to ids. The nodes must have this `role`. A member of `epoch` is
-    /// found even if no configuration lists it any more.
+    /// found even if no configuration lists it any more, and so is a node of a removed machine that
+    /// may return.
     fn resolve_node_names(
         &self,
         role: Role,
@@ -436,7 +320,8 @@ impl MembersService {
             let is_match = |node: &&NodeId| {
                 self.shared.name_of(**node) == *name || id == Some(node.get().into())
             };
-            known.iter().find(is_match).copied().ok_or_else(|| {
+            let found = known.iter().find(is_match).copied();
+            found.or_else(|| self.find_returnable_node(role, name, id)).ok_or_else(|| {
                 let known = self.node_names(known.iter().copied()).join(", ");
                 Problem::unprocessable(format!("There is no {} `{name}`", role.as_str()))
                     .detail(format!("there is no {role} `{name}`; this node knows {known}"))
@@ -444,6 +329,60 @@ impl MembersService {
             })
         };
         names.iter().map(find).collect()
+    }
+
+    /// Returns the acceptor or learner with this `name` or `id`, if it belongs to a removed machine
+    /// that may return.
+    fn find_returnable_node(&self, role: Role, name: &str, id: Option<u64>) -> Option<NodeId> {
+        self.shared.member_table()?.returnable_machines().find_map(|machine| {
+            let node = if role == Role::Acceptor {
+                machine.acceptor().node()
+            } else {
+                machine.learner().node()
+            };
+            let is_match =
+                name == format!("{role}{}", machine.number) || id == Some(node.get().into());
+            is_match.then_some(node)
+        })
+    }
+
+    /// Converts the failure of an operator's request into an HTTP error.
+    fn failure_error(&self, failure: &RequestFailure) -> Problem {
+        let cannot_apply = || Problem::conflict("The file cannot be applied yet");
+        match failure {
+            RequestFailure::NotFormed => not_formed_error(),
+            RequestFailure::Refused(refusal) => self.refusal_error(refusal),
+            RequestFailure::Abandoned(change) => self.abandoned_change_error(change),
+            RequestFailure::FileWaitsFor(nodes) => cannot_apply()
+                .detail(format!(
+                    "it waits for {}",
+                    self.node_names(nodes.iter().copied()).join(", ")
+                ))
+                .hint("give all nodes the same file, and start those that it lists"),
+            RequestFailure::TableEditRefused(why) => cannot_apply().detail(why.to_string()),
+            RequestFailure::TableEditOvertaken => {
+                Problem::conflict("The members have changed meanwhile")
+                    .hint("look at GET /members, and decide again")
+            }
+            RequestFailure::LeadershipLost => outcome_unknown("This proposer no longer leads"),
+            RequestFailure::Unfinished(change) => outcome_unknown("The change is not over yet")
+                .detail(self.describe_blocking_nodes(change.as_ref())),
+            RequestFailure::FileNotRecorded => {
+                outcome_unknown("The log does not have the file yet")
+            }
+            RequestFailure::SuccessorUnreachable(successor) => {
+                let name = self.shared.name_of(successor.node());
+                Problem::conflict("That proposer does not answer")
+                    .detail(format!("the leader has no link to {name}"))
+                    .hint("start it, or name another one")
+            }
+            RequestFailure::SuccessorNotElected(successor) => {
+                let name = self.shared.name_of(successor.node());
+                Problem::gateway_timeout("That proposer has not taken over")
+                    .detail(format!("{name} was asked to lead, and does not"))
+                    .hint(format!("`paxosd logs {name}` shows whether it reaches the acceptors"))
+            }
+        }
     }
 
     /// Converts the proposer's refusal of a change into an HTTP error.
@@ -491,8 +430,8 @@ impl MembersService {
     }
 
     /// Describes which nodes the running change waits for.
-    fn describe_blocking_nodes(&self, status: &ProposerStatus) -> String {
-        let waits = status.change.iter().flat_map(blocking_nodes);
+    fn describe_blocking_nodes(&self, change: Option<&ChangeStatus>) -> String {
+        let waits = change.into_iter().flat_map(blocking_nodes);
         match self.names_with_machines(waits) {
             nodes if nodes.is_empty() => "the leader is completing it".to_owned(),
             nodes => format!("the leader waits for {nodes}"),
@@ -527,7 +466,17 @@ fn blocking_nodes(change: &ChangeStatus) -> impl Iterator<Item = NodeId> {
     acceptors.chain(change.behind.iter().map(|it| it.node()))
 }
 
+/// Returns how long a request to change the members may take.
+pub(super) fn change_timeout(request: &Request<Incoming>) -> Result<Duration, Problem> {
+    let timeout_ms = millis_option(Query::of(request.uri()), "timeout_ms")?;
+    Ok(timeout_or_default(timeout_ms, DEFAULT_CHANGE_TIMEOUT_MS))
+}
+
+fn not_formed_error() -> Problem {
+    Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1))
+}
+
 /// Returns the 504 error for a membership change that may or may not take effect.
-pub(super) fn outcome_unknown(error: &str) -> Problem {
+fn outcome_unknown(error: &str) -> Problem {
     Problem::gateway_timeout(error).hint("GET /members shows whether the members have changed")
 }

@@ -28,6 +28,8 @@
 
 pub mod acceptor;
 pub mod codec;
+#[doc(hidden)]
+pub mod coordinator;
 pub mod durable;
 pub mod edits;
 mod epochs;

@@ -657,6 +657,26 @@ bugs! {
     MoveByShiftedName,
     /// A new machine does not learn the old address of a member that is about to move.
     HideOpenMove,
+    /// An edit of the configuration file removes a running voter that a call has added.
+    FileEvictsCalledVoter,
+    /// An edit that was held because its machine was running is applied once that machine is down.
+    ForgetHeldRemoval,
+    /// An edit of the configuration file removes a voter that a call has added while it restarts.
+    TrustBriefAbsence,
+    /// An edit that replaces a voter that a call has added waits for an operator.
+    HoldReplacement,
+    /// `members apply` reports success without applying a held edit that removes the leader.
+    ApplyOnlyOwnEdit,
+    /// A leader keeps leading although the other proposers' files remove it.
+    RemovedLeaderStays,
+    /// A call is repeated at the next leader as if no earlier leader could have carried it out.
+    ForgetBegunCall,
+    /// A call that removes several machines removes them in separate changes.
+    RemoveOneByOne,
+    /// A request to change the members reports success as soon as the change has begun.
+    AnswerChangeAtOnce,
+    /// `members add` cannot bring back a machine of the file that a call has removed.
+    NeverRelist,
     /// Each clock reading (tick) gets a slot of its own at once, so small writes never find the
     /// leader idle.
     TickAtOnce,

@@ -1,53 +1,84 @@
-//! Forwards a call that changes the machines, such as adding a member, to the leader, and runs it
-//! there.
+//! The HTTP side of a call that changes the machines, such as adding a member: its JSON, one attempt
+//! to send it to the leader, and the checks that need the configuration.
 
-use std::task::Poll;
 use std::time::Duration;
 
 use hyper::StatusCode;
 use paxosd_config::{Config, MachineConfig};
 use paxosd_core::gossip::Host;
-use paxosd_core::paxos::machines::{CallRefusal, MACHINES_KEY, MemberCall, first_table};
-use paxosd_core::paxos::proposer::Calling;
+use paxosd_core::paxos::coordinator::{CallOutcome, ForwardedCall};
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::types::NodeId;
-use paxosd_core::types::machines::{Machine, Table};
+use paxosd_core::types::machines::{Machine, MemberId, Table};
 use paxosd_http::{Address, ClientError};
 use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use crate::Shared;
-use crate::gossip::{Call, GossipHandle};
-use crate::proposer::ProposerHandle;
 
 /// The path at which a proposer accepts a [`CallRequest`].
 pub const PATH: &str = "/members/machines";
 
-/// How often the proposer is polled for the result of a running membership change.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The pause between two attempts to find the leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How much longer than the call itself an HTTP request to the leader may take. The coordinator
+/// stops waiting earlier.
+const HTTP_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
-/// How long to keep waiting for the leader's response after the deadline of a membership request
-/// has passed.
-const RESPONSE_WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(500);
-
-#[derive(Debug, Serialize, Deserialize)]
+/// The body of a request to [`PATH`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "CallRequestJson", into = "CallRequestJson")]
 pub struct CallRequest {
     pub call: MemberCall,
-    /// Whether an earlier leader may already have proposed the change; see [`Calling::has_begun`].
-    /// `Some` only if a node forwards the call to the leader.
+    /// Whether an earlier leader may already have proposed the change. `Some` only if a node
+    /// forwards the call to the leader.
     pub has_begun: Option<bool>,
 }
 
+/// A [`CallRequest`] in a form that released binaries understand.
+///
+/// They do not know [`MemberCall::RemoveAll`]. So it is sent as the removal of its first machine,
+/// and a field that they ignore has the other machines. The sender sees in the response which
+/// machines are left.
+#[derive(Serialize, Deserialize)]
+struct CallRequestJson {
+    call: MemberCall,
+    has_begun: Option<bool>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    also_removes: Vec<MemberId>,
+}
+
+/// The response to a [`CallRequest`]. [`CallOutcome`] explains its fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallResponse {
-    /// The epoch after the membership request, or why it was refused. `Ok(None)` means that the
-    /// request changed nothing, and that the cluster's log has no table of machines yet.
     pub result: Result<Option<TableEpoch>, CallRefusal>,
-    /// Whether a leader may have proposed the change.
     pub has_begun: bool,
+}
+
+impl From<CallRequest> for CallRequestJson {
+    fn from(CallRequest { call, has_begun }: CallRequest) -> Self {
+        if let MemberCall::RemoveAll(ids) = &call
+            && let Some((first, others)) = ids.split_first()
+        {
+            return Self {
+                call: MemberCall::Remove(*first),
+                has_begun,
+                also_removes: others.to_vec(),
+            };
+        }
+        Self { call, has_begun, also_removes: Vec::new() }
+    }
+}
+
+impl From<CallRequestJson> for CallRequest {
+    fn from(CallRequestJson { call, has_begun, also_removes }: CallRequestJson) -> Self {
+        if let MemberCall::Remove(first) = call
+            && !also_removes.is_empty()
+        {
+            let ids = [first].into_iter().chain(also_removes).collect();
+            return Self { call: MemberCall::RemoveAll(ids), has_begun };
+        }
+        Self { call, has_begun }
+    }
 }
 
 impl CallResponse {
@@ -55,116 +86,56 @@ impl CallResponse {
     /// may have happened, or may still happen.
     #[must_use]
     pub const fn is_unknown(&self) -> bool {
-        self.has_begun && matches!(self.result, Err(CallRefusal::NotLeader | CallRefusal::Timeout))
+        matches!(self.result, Err(refusal) if refusal.leaves_outcome_open(self.has_begun))
     }
 }
 
-/// Sends `call` to the current leader, and retries with each new leader, until one has decided it
-/// or `timeout` has passed.
+impl From<CallOutcome> for CallResponse {
+    fn from(CallOutcome { result, has_begun }: CallOutcome) -> Self {
+        Self { result: result.map(|epoch| epoch.and_then(TableEpoch::new)), has_begun }
+    }
+}
+
+/// Lets the coordinator of this node's machine send `call` to the leader. Returns when a leader has
+/// decided the call, or `timeout` has passed.
 pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) -> CallResponse {
-    let deadline = Instant::now() + timeout;
-    let mut has_begun = false;
-    while Instant::now() < deadline {
-        if let Some(leader) = shared.leader_node() {
-            let request = CallRequest { call: call.clone(), has_begun: Some(has_begun) };
-            let response = tokio::select! {
-                biased;
-                response = send_to_leader(shared, leader, &request, deadline) => response,
-                () = until_leader_replaced(shared, leader) => not_leader_response(true),
-            };
-            has_begun |= response.has_begun;
-            if let Ok(Some(epoch)) = &response.result {
-                shared.take_table(epoch.epoch());
-            }
-            if !matches!(response.result, Err(CallRefusal::NotLeader)) {
-                return CallResponse { has_begun, ..response };
-            }
-        }
-        sleep(RETRY_PAUSE).await;
-    }
-    not_leader_response(has_begun)
+    let machine = shared.config().machine_of(&shared.me.name).and_then(MachineConfig::line);
+    let proposer =
+        machine.and_then(|machine| shared.neighbours.proposer(machine.proposer().node()));
+    let Some(proposer) = proposer else { return CallOutcome::undecided(false).into() };
+    // If this node stops meanwhile, the leader may have received the call.
+    proposer.forward_call(call, timeout).await.unwrap_or(CallOutcome::undecided(true)).into()
 }
 
-/// Sends `request` to `leader` once. If this fails but the leader may have received the request,
-/// the response has `has_begun` set.
-async fn send_to_leader(
+/// Sends a call to `leader` once, and passes the epoch in the response to the local member table.
+/// If this fails but the leader may have received the call, the outcome has `has_begun` set.
+pub(crate) async fn send_to_leader(
     shared: &Shared,
     leader: NodeId,
-    request: &CallRequest,
-    deadline: Instant,
-) -> CallResponse {
+    ForwardedCall { call, has_begun, timeout }: ForwardedCall,
+) -> CallOutcome {
     let Some(to) = shared.config().node(leader).map(|node| Address::new(&node.host, node.api_port))
     else {
-        return not_leader_response(false);
+        return CallOutcome::undecided(false);
     };
-    let remaining = deadline.saturating_duration_since(Instant::now());
-    let path = format!("{PATH}?timeout_ms={}", remaining.as_millis().max(1));
-    match shared
-        .http
-        .post_json(
-            &to,
-            &path,
-            json!(request).to_string().into(),
-            remaining + RESPONSE_WAIT_AFTER_DEADLINE,
-        )
-        .await
-    {
-        Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
-            CallResponse { result: Err(CallRefusal::Format), has_begun: false }
-        }
-        Ok(reply) => serde_json::from_slice(&reply.body)
-            .unwrap_or(not_leader_response(!reply.status.is_client_error())),
-        Err(error) => not_leader_response(!matches!(error, ClientError::NotSent { .. })),
+    let path = format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1));
+    let body = json!(CallRequest { call, has_begun: Some(has_begun) }).to_string();
+    let reply = shared.http.post_json(&to, &path, body.into(), timeout + HTTP_TIMEOUT_MARGIN).await;
+    let reply = match reply {
+        Ok(reply) => reply,
+        Err(error) => return CallOutcome::undecided(!matches!(error, ClientError::NotSent { .. })),
+    };
+    if reply.status == StatusCode::NOT_FOUND {
+        return CallOutcome { result: Err(CallRefusal::Format), has_begun: false };
     }
-}
-
-/// Waits until a node other than `leader` is the leader. The caller uses this to stop waiting for a
-/// hung leader, which never responds.
-async fn until_leader_replaced(shared: &Shared, leader: NodeId) {
-    while shared.leader_node().is_none_or(|current| current == leader) {
-        sleep(RETRY_PAUSE).await;
+    let Ok(CallResponse { result, has_begun }) = serde_json::from_slice(&reply.body) else {
+        return CallOutcome::undecided(!reply.status.is_client_error());
+    };
+    let result = result.map(|epoch| epoch.map(|epoch| epoch.epoch().clone()));
+    if let Ok(Some(epoch)) = &result {
+        shared.take_table(epoch);
     }
-}
-
-/// Returns the response for a request that no leader has decided. `has_begun` says whether a leader
-/// may have proposed the change.
-const fn not_leader_response(has_begun: bool) -> CallResponse {
-    CallResponse { result: Err(CallRefusal::NotLeader), has_begun }
-}
-
-/// Runs a membership request at this node's proposer until it is decided. Returns `None` if the
-/// node is stopping.
-pub async fn run_here(
-    (shared, proposer, gossip): (&Shared, &ProposerHandle, &GossipHandle),
-    CallRequest { call, has_begun }: CallRequest,
-    timeout: Duration,
-) -> Option<CallResponse> {
-    let exposed_key = exposed_key_fingerprint(shared, &call);
-    let mut calling = Box::new(Calling::new(call, shared.clock.now() + timeout));
-    calling.has_begun = has_begun.unwrap_or(false);
-    calling.exposed_key = exposed_key;
-    loop {
-        calling.first = agreed_initial_table(shared, gossip).await;
-        let polled;
-        (calling, polled) = proposer.poll_call(calling).await?;
-        if let Poll::Ready(result) = polled {
-            return Some(CallResponse {
-                result: result.map(TableEpoch::new),
-                has_begun: calling.has_begun,
-            });
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Returns the first table of machines to store in the cluster's log, or `None` if the log already
-/// has one. The table is built from this node's configuration file, and only if most voting
-/// machines list the same machines.
-async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
-    let epoch = shared.epoch.borrow().clone().filter(|epoch| epoch.machines.is_none())?;
-    let file = shared.config().lines()?;
-    let view = gossip.ask(Call::View).await?;
-    first_table(&epoch, (&file, MachineConfig::id_groups()), &view.published(MACHINES_KEY))
+    CallOutcome { result, has_begun }
 }
 
 /// Returns the fingerprint of the secret key with which the nodes authenticate each other, if the
@@ -172,10 +143,10 @@ async fn agreed_initial_table(shared: &Shared, gossip: &GossipHandle) -> Option<
 ///
 /// A removed machine keeps its copy of the key. Also, until authentication is enabled, any caller
 /// can add a machine or change a machine's address, and so obtain the key.
-fn exposed_key_fingerprint(shared: &Shared, call: &MemberCall) -> Option<u32> {
+pub(crate) fn exposed_key_fingerprint(shared: &Shared, call: &MemberCall) -> Option<u32> {
     let guard = shared.access.guard();
     let is_exposed = match call {
-        MemberCall::Remove(_) => true,
+        MemberCall::Remove(_) | MemberCall::RemoveAll(_) => true,
         MemberCall::Add(new) => new.replaces.is_some() || !guard.are_users_enabled(),
         MemberCall::Edit(_, edit) => edit.values().any(Option::is_none),
         MemberCall::Read
@@ -216,6 +187,7 @@ pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
         | MemberCall::Promote(_)
         | MemberCall::Arrive(..)
         | MemberCall::Remove(_)
+        | MemberCall::RemoveAll(_)
         | MemberCall::Edit(..) => return None,
     };
     machine_address_error(&config, &table, &machine)

@@ -7,7 +7,6 @@
 //! - A machine that has formed a second cluster by mistake refuses the members' links. It learns of
 //!   the original cluster from the epoch in their HTTP request.
 
-use futures_util::future::join_all;
 use paxosd_core::types::machines::Machine;
 use paxosd_storage::member_table::TableEpoch;
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,6 @@ use serde_json::json;
 
 use super::{PEER_RESPONSE_TIMEOUT, client_without_node_key, dialled};
 use crate::Shared;
-use crate::clock::sleep_until_next_second;
 
 /// The path at which a proposer exchanges a [`KnownEpoch`].
 pub const PATH: &str = "/members/epoch";
@@ -41,29 +39,8 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     KnownEpoch::of(shared)
 }
 
-/// Once a second, exchanges epochs over HTTP with the machines to which this node has no link.
-/// Returns at once on a standalone node, which listens on its own ports instead of a machine's
-/// shared ports.
-pub(super) async fn exchange_epochs_periodically(shared: &Shared) -> Option<()> {
-    let own = shared.config().sharing_machine(&shared.me.name)?.number();
-    loop {
-        sleep_until_next_second().await;
-        let mut others = shared.config().lines().unwrap_or_default();
-        others.retain(|machine| machine.number != own);
-        let lacks_link = |machine: &Machine| !shared.peers.is_up(machine.proposer().node());
-        // If this node reaches no leader or has no link at all, it may have been removed, so ask
-        // every machine. Otherwise ask only the machines without a link, and only if the cluster's
-        // log has a table of machines.
-        if !shared.is_cut_off() && !others.iter().all(lacks_link) {
-            let has_table = shared.member_table.borrow().is_some();
-            others.retain(|machine| has_table && lacks_link(machine));
-        }
-        join_all(others.iter().map(|machine| exchange_epoch_with(shared, machine))).await;
-    }
-}
-
 /// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.
-async fn exchange_epoch_with(shared: &Shared, machine: &Machine) -> Option<()> {
+pub(super) async fn exchange_epoch_with(shared: &Shared, machine: &Machine) -> Option<()> {
     // Identify neither this node nor its cluster in the request, because the receiver may refuse a
     // node or a cluster that it does not know.
     let client = client_without_node_key(shared).showing(shared.access.bearer());

@@ -1,58 +1,101 @@
 //! Describes the table of machines and its pending changes, for operators and surveys.
 
-use paxosd_core::paxos::machines::{LocalMemberTable, MACHINES_KEY};
-use paxosd_core::types::Role;
-use paxosd_core::types::machines::Entry;
+use std::collections::BTreeSet;
+
+use paxosd_core::paxos::coordinator::{CoordinatorStatus, TableEdit};
+use paxosd_core::paxos::machines::LocalMemberTable;
+use paxosd_core::types::machines::{Entry, Table};
+use paxosd_core::types::{Epoch, Role};
 use paxosd_survey::{MachineStage, PendingEdit, TableMachine, TableReport};
 
 use crate::Shared;
-use crate::gossip::{Call, GossipHandle};
+use crate::proposer::file;
 
 /// Returns the table of machines as this node knows it, or `None` if the cluster has none.
 pub fn table(shared: &Shared) -> Option<TableReport> {
     let member_table = shared.member_table()?;
+    let machines = describe_machines(shared, member_table.table(), |entry| {
+        membership_stage(&member_table, entry)
+    });
+    let settings = format!("{:016x}", shared.config().settings_digest());
+    let void_line = member_table.void_line().map(ToString::to_string);
+    Some(TableReport { epoch: member_table.epoch().number(), machines, settings, void_line })
+}
+
+/// Describes the machines of `table`, which the first call would write after `epoch`.
+pub fn first_table(shared: &Shared, table: &Table, epoch: &Epoch) -> Vec<TableMachine> {
+    describe_machines(shared, table, |entry| {
+        if entry.machine.votes_in(epoch) { MachineStage::Voting } else { MachineStage::NotVoting }
+    })
+}
+
+/// Returns the change that this proposer's configuration file requests, and that the cluster has
+/// not applied yet.
+pub fn pending_edit(shared: &Shared, status: &CoordinatorStatus) -> Option<PendingEdit> {
+    let of_members = status.file_plan.as_ref().and_then(|plan| file::shown(shared, plan));
+    of_members.or_else(|| describe_table_edit(shared, status.table_edit.as_ref()?))
+}
+
+/// Describes, for the log, that the removal of the machines with these `numbers` is held.
+pub(crate) fn describe_held_removal(shared: &Shared, numbers: &BTreeSet<u64>) -> String {
+    let member_table = shared.member_table();
+    let names = member_table.map(|table| machine_names(table.table(), numbers)).unwrap_or_default();
+    format!(
+        "the file no longer lists {}, which a call has added; a file alone removes no such machine \
+         while it runs, so this edit waits for `paxosd members apply` or `paxosd members remove`",
+        names.join(", ")
+    )
+}
+
+fn describe_machines(
+    shared: &Shared,
+    table: &Table,
+    stage: impl Fn(&Entry) -> MachineStage,
+) -> Vec<TableMachine> {
     let config = shared.config();
-    let entries = &member_table.table().entries;
+    let entries = &table.entries;
     let describe = |entry: &Entry| TableMachine {
         id: entry.id.to_string(),
         name: entry.machine.name.clone(),
         member_name: entry.machine.member_name.clone(),
         peer_url: config.peer_url(&entry.machine.address).to_string(),
-        stage: membership_stage(&member_table, entry),
+        stage: stage(entry),
         has_successor: entries.iter().any(|other| other.replaces.contains(&entry.machine.number)),
+        replaces: machine_names(table, &entry.replaces),
     };
-    let machines = entries.iter().map(describe).collect();
-    let settings = format!("{:016x}", config.settings_digest());
-    let void_line = member_table.void_line().map(ToString::to_string);
-    Some(TableReport { epoch: member_table.epoch().number(), machines, settings, void_line })
+    entries.iter().map(describe).collect()
 }
 
-/// Returns the changes of the machines that this proposer's configuration file requests, and that
-/// the cluster has not applied yet.
-pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
-    let member_table = shared.member_table().filter(|member_table| {
-        !member_table.edit().is_empty() && shared.me.role == Role::Proposer
-    })?;
-    let view = gossip.ask(Call::View).await?;
-    let unconfirmed =
-        member_table.unconfirmed_by(member_table.edit(), &view.published(MACHINES_KEY));
-    let unconfirmed_by =
-        unconfirmed.iter().map(|machine| shared.name_of(machine.proposer().node())).collect();
-    let mut edit = PendingEdit { unconfirmed_by, ..PendingEdit::default() };
-    for (number, line) in member_table.edit() {
+fn describe_table_edit(shared: &Shared, edit: &TableEdit) -> Option<PendingEdit> {
+    let member_table = shared.member_table()?;
+    let table = member_table.table();
+    let unconfirmed_by = edit.unconfirmed_by.iter().map(|proposer| shared.name_of(proposer.node()));
+    let mut described = PendingEdit {
+        unconfirmed_by: unconfirmed_by.collect(),
+        held: machine_names(table, &edit.held),
+        may_be_restarting: machine_names(table, &edit.watched),
+        ..PendingEdit::default()
+    };
+    for (number, line) in &edit.lines {
         let members = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
-        match (line, member_table.table().numbered(*number)) {
-            (None, _) => edit.removes.extend(members),
-            (Some(_), None) => edit.adds.extend(members),
-            (Some(line), Some(_)) => edit.moves.push(line.name.clone()),
+        match (line, table.numbered(*number)) {
+            (None, _) => described.removes.extend(members),
+            (Some(_), None) => described.adds.extend(members),
+            (Some(line), Some(_)) => described.moves.push(line.name.clone()),
         }
     }
-    Some(edit)
+    Some(described)
+}
+
+/// Returns the names of the machines in `table` that have these `numbers`.
+fn machine_names<'n>(table: &Table, numbers: impl IntoIterator<Item = &'n u64>) -> Vec<String> {
+    let entries = numbers.into_iter().filter_map(|number| table.numbered(*number));
+    entries.map(|entry| entry.machine.name.clone()).collect()
 }
 
 /// Returns how many acceptors and learners are waiting to join, change their address or leave. Each
 /// machine counts twice, because it runs one acceptor and one learner.
-pub(super) fn pending_node_count(member_table: &LocalMemberTable) -> usize {
+pub(crate) fn pending_node_count(member_table: &LocalMemberTable) -> usize {
     let waiting = member_table
         .table()
         .entries
@@ -64,7 +107,7 @@ pub(super) fn pending_node_count(member_table: &LocalMemberTable) -> usize {
 }
 
 /// Describes the table of machines in one line, for the log.
-pub(super) fn describe_table(member_table: &LocalMemberTable) -> String {
+pub(crate) fn describe_table(member_table: &LocalMemberTable) -> String {
     if member_table.table().numbered(member_table.own().number).is_none() {
         return "the cluster does not list this machine; if you have removed it, stop it"
             .to_owned();

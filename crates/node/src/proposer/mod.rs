@@ -1,26 +1,28 @@
 //! The task that runs the proposer. It feeds the core's `Proposer` with messages, time and
 //! settings, and sends the messages that it produces. A proposer stores nothing on disk.
 
+mod coordinator;
 pub mod file;
 
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use paxosd_config::{Config, Keys};
 use paxosd_core::kv::NamedQuota;
 use paxosd_core::paxos::edits::{FilePlan, KnownFile};
-use paxosd_core::paxos::machines::CallRefusal;
 use paxosd_core::paxos::message::{Outbound, ToProposer};
 use paxosd_core::paxos::proposer::{
-    self, Calling, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer,
-    ProposerConfig, ProposerSettings, ProposerStatus,
+    self, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer, ProposerConfig,
+    ProposerSettings, ProposerStatus,
 };
 use paxosd_core::types::{
     AcceptorId, Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
 };
 use tokio::sync::{mpsc, oneshot};
 
+use self::coordinator::CoordinatorHost;
+#[doc(hidden)]
+pub use self::coordinator::CoordinatorInput;
 use self::file::Edits;
 use super::Shared;
 use super::inbox::{Input, Received};
@@ -47,15 +49,10 @@ pub enum Call {
     HandOver(ProposerId, oneshot::Sender<Result<(), HandOverRefusal>>),
     /// Hands over leadership before the node stops. The reply is sent when that is done.
     Leave(oneshot::Sender<()>),
-    /// Polls a request that changes the cluster's machines, such as adding a member, and advances
-    /// it if possible.
+    /// An input for the coordinator, which sequences the changes of the members and the machines.
     #[doc(hidden)]
-    Machines(Box<Calling>, oneshot::Sender<PolledCall>),
+    Machines(Box<CoordinatorInput>),
 }
-
-/// The outcome of polling a request to change the members: the request itself, handed back, and its
-/// result if it has ended.
-type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 
 /// A handle to the proposer's task.
 #[derive(Debug, Clone)]
@@ -77,54 +74,11 @@ impl ProposerHandle {
         members.await.ok()
     }
 
-    /// Returns the members that the configuration file lists now, and those that it listed before
-    /// its pending edit. Returns `None` if the node is stopping.
-    #[doc(hidden)]
-    pub async fn edits(&self) -> Option<Edits> {
-        let (reply, edits) = oneshot::channel();
-        self.0.send(Input::Call(Call::Edits(reply))).await.ok()?;
-        edits.await.ok()
-    }
-
     /// Begins to change the members, or returns why that is refused. Returns `None` if the node is
     /// stopping.
     pub async fn change(&self, members: ChangeMembers) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::Change(members, reply))).await.ok()?;
-        begun.await.ok()
-    }
-
-    /// Returns the node list in this proposer's configuration file, and the last list that the
-    /// cluster has recorded. Returns `None` until the epoch is known, or if the node is stopping.
-    async fn known_config_file(&self) -> Option<KnownFile> {
-        let (reply, file) = oneshot::channel();
-        self.0.send(Input::Call(Call::File(reply))).await.ok()?;
-        file.await.ok()?
-    }
-
-    /// Begins to add and remove members as the edited configuration file requests, or returns why
-    /// that is refused. Returns `None` if the node is stopping.
-    #[doc(hidden)]
-    pub async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
-        let (reply, begun) = oneshot::channel();
-        self.0.send(Input::Call(Call::FollowFile(Box::new(plan), reply))).await.ok()?;
-        begun.await.ok()
-    }
-
-    /// Polls a request to change the members, and advances it if possible. Returns `None` if the
-    /// node is stopping.
-    pub(super) async fn poll_call(&self, calling: Box<Calling>) -> Option<PolledCall> {
-        let (reply, polled) = oneshot::channel();
-        self.0.send(Input::Call(Call::Machines(calling, reply))).await.ok()?;
-        polled.await.ok()
-    }
-
-    /// Begins to hand over leadership to `successor`, or returns why that is refused. Returns
-    /// `None` if the node is stopping.
-    #[doc(hidden)]
-    pub async fn hand_over(&self, successor: ProposerId) -> Option<Result<(), HandOverRefusal>> {
-        let (reply, begun) = oneshot::channel();
-        self.0.send(Input::Call(Call::HandOver(successor, reply))).await.ok()?;
         begun.await.ok()
     }
 
@@ -149,8 +103,8 @@ struct Task {
     pending_effects: Vec<Effect>,
     /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
-    /// Tracks how edits of the configuration file change the list of members.
-    edits: Edits,
+    /// Sequences the changes of the members.
+    coordinator: CoordinatorHost,
     /// The callers that wait until leadership is handed over.
     handover_waiters: Vec<oneshot::Sender<()>>,
 }
@@ -179,7 +133,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         proposer,
         pending_effects: Vec::new(),
         epoch: None,
-        edits: Edits::new(file::listed_members(&config)),
+        coordinator: CoordinatorHost::new(shared),
         handover_waiters: Vec::new(),
     };
     shared.tracker.spawn(task.run(inbox));
@@ -221,7 +175,8 @@ impl Task {
         self.set_quota(&self.shared.config());
         loop {
             let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
-            match wakeups.next(arrived, self.proposer.deadline()).await {
+            let deadlines = [self.proposer.deadline(), self.coordinator.deadline()];
+            match wakeups.next(arrived, deadlines.into_iter().flatten().min()).await {
                 Wakeup::Stop => return,
                 Wakeup::Peers => self.set_peers(),
                 Wakeup::Settings(config) => self.set_settings(&config),
@@ -240,6 +195,13 @@ impl Task {
             }
             self.proposer.flush(now, &mut self.pending_effects);
             self.perform_effects();
+            // The coordinator runs after the effects, so that the local member table already has
+            // any epoch that the proposer has just entered.
+            if self.coordinator.deadline().is_some_and(|deadline| deadline <= now) {
+                self.coordinator.tick(now, &mut self.proposer);
+                self.proposer.flush(now, &mut self.pending_effects);
+                self.perform_effects();
+            }
             if let Some(traffic) = self.shared.neighbours.traffic.get() {
                 for (to, took) in self.proposer.take_probes() {
                     traffic.on_round_trip(&self.shared, to.node(), took);
@@ -283,7 +245,9 @@ impl Task {
                 let epoch = self.proposer.formed().cloned();
                 super::send_reply(reply, (epoch, self.proposer.status(now)));
             }
-            Input::Call(Call::Edits(reply)) => super::send_reply(reply, self.edits.clone()),
+            Input::Call(Call::Edits(reply)) => {
+                super::send_reply(reply, self.coordinator.edits().clone());
+            }
             Input::Call(Call::Change(members, reply)) => {
                 super::send_reply(reply, self.proposer.change(now, members));
             }
@@ -294,9 +258,10 @@ impl Task {
             Input::Call(Call::HandOver(successor, reply)) => {
                 super::send_reply(reply, self.proposer.hand_over(now, successor));
             }
-            Input::Call(Call::Machines(mut calling, reply)) => {
-                let polled = self.proposer.poll_call(now, &mut calling);
-                super::send_reply(reply, (calling, polled));
+            Input::Call(Call::Machines(input)) => {
+                // The coordinator must see every epoch that the earlier inputs have brought.
+                self.perform_effects();
+                self.coordinator.on_input(now, &mut self.proposer, *input);
             }
             Input::Call(Call::Leave(reply)) => {
                 self.handover_waiters.push(reply);
@@ -307,7 +272,7 @@ impl Task {
 
     /// Passes the settings and the node list of `config` to the proposer.
     fn set_settings(&mut self, config: &Config) {
-        self.edits.follow(file::listed_members(config), self.proposer.formed());
+        self.coordinator.on_config(config, self.proposer.formed());
         self.proposer.set_file(config.listing());
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);
@@ -360,7 +325,7 @@ impl Task {
                 Effect::Epoch(epoch) => {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
                     self.epoch = Some(epoch.id());
-                    self.edits.settle(&epoch);
+                    self.coordinator.on_epoch(&epoch);
                     self.shared.adopt_epoch(&epoch);
                 }
                 Effect::Left => has_left = true,

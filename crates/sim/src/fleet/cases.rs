@@ -23,7 +23,7 @@ pub(crate) fn a_machine_that_is_behind_gets_no_vote_and_blocks_nothing() {
         });
         fleet.pass(2 * SECOND);
         assert!(
-            fleet.call(MemberCall::Promote(entry.id)).is_err(),
+            fleet.call(&MemberCall::Promote(entry.id)).is_err(),
             "a machine that is behind gets no vote"
         );
         let began = fleet.now;
@@ -38,7 +38,7 @@ pub(crate) fn a_deposed_leader_answers_no_call() {
     let mut fleet = Fleet::new(1, 3);
     let leader = leader(&fleet);
     fleet
-        .call(MemberCall::Update(MemberId(leader.client().get().into()), address(9)))
+        .call(&MemberCall::Update(MemberId(leader.client().get().into()), address(9)))
         .expect("it can move");
     let stall = |fleet: &mut Fleet, is_stalled| {
         fleet.computer(leader.number).nodes.values_mut().for_each(|it| it.is_stalled = is_stalled);
@@ -47,7 +47,7 @@ pub(crate) fn a_deposed_leader_answers_no_call() {
     fleet.announce(true, None);
     stall(&mut fleet, false);
     let (now, mut calling) = (fleet.now, Calling::new(MemberCall::Read, fleet.now + SECOND));
-    let proposer = fleet.computer(leader.number).proposer().expect("it runs");
+    let proposer = &mut fleet.computer(leader.number).proposer_host().expect("it runs").proposer;
     for _ in 0..3 {
         assert!(
             proposer.poll_call(now, &mut calling).is_pending(),
@@ -64,8 +64,8 @@ pub(crate) fn the_first_table_needs_most_files() {
         line.caller_port = Some(1);
     }
     let call = MemberCall::Update(MemberId(leader.client().get().into()), address(9));
-    let mut calling = Calling::new(call, fleet.now + 2 * SECOND);
-    let result = fleet.until("a call ends", |fleet| fleet.poll(&mut calling));
+    let process = fleet.process(leader.number).expect("it runs");
+    let result = fleet.call_at(process, call, |_| {}).result;
     assert!(result == Err(CallRefusal::FilesDiffer), "one machine's file makes no table");
 }
 

@@ -6,22 +6,28 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxosd_core::paxos::acceptor::AcceptorConfig;
+use paxosd_core::paxos::coordinator::{
+    CallOutcome, Context, Coordinator, Effect, RequestFailure, RequestId,
+};
 use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
 use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
 use paxosd_core::paxos::log_file::Retention;
-use paxosd_core::paxos::machines::{Life, LocalMemberTable, NamedAddress, file_report};
-use paxosd_core::paxos::message::{Envelope, Message, Outbound};
+use paxosd_core::paxos::machines::{Life, LocalMemberTable, NamedAddress};
+use paxosd_core::paxos::message::{Envelope, Message};
 use paxosd_core::paxos::proposer::{Members, Proposer, ProposerConfig, ProposerSettings};
 use paxosd_core::types::machines::Machine;
 use paxosd_core::types::{
-    Epoch, FormatVersion, Incarnation, Instant, LogLimits, NodeId, StorageId,
+    Ballot, Epoch, FormatVersion, Incarnation, Instant, Listing, LogLimits, NodeId, Role, StorageId,
 };
 use rand::RngExt;
 
+use super::{GROUPS, group};
 use crate::acceptor_host::AcceptorHost;
 use crate::disk::Disk;
 use crate::gossip::CLOCK_MS;
-use crate::host::{Arrival, ClientHost, Host, Known, Output, SharedDisk, start_proposer};
+use crate::host::{
+    Arrival, ClientHost, Host, Known, Output, ProposerHost, SharedDisk, start_proposer,
+};
 use crate::learner_host::LearnerHost;
 use crate::rng::SimRng;
 use crate::roles::CLUSTER;
@@ -53,6 +59,16 @@ pub(super) struct Computer {
     /// Empty while it is down.
     pub(super) nodes: BTreeMap<NodeId, Node>,
     pub(super) starts_at: Option<Instant>,
+    /// When its process has started, while it runs.
+    pub(super) started_at: Option<Instant>,
+    /// The nodes of a file that it has rejected, because that file does not list it.
+    pub(super) listing_without_me: Option<Listing>,
+    /// What its coordinator has published by gossip.
+    pub(super) published: BTreeMap<&'static str, String>,
+    /// The results of requests that the operator has not fetched yet.
+    pub(super) ended_requests: BTreeMap<RequestId, Result<(), RequestFailure>>,
+    /// The same for calls.
+    pub(super) ended_calls: BTreeMap<RequestId, CallOutcome>,
     pub(super) cut_until: Instant,
     /// The epoch of its acceptor's last reply.
     pub(super) voted_in: u64,
@@ -88,6 +104,11 @@ impl Computer {
             links: BTreeMap::new(),
             nodes: BTreeMap::new(),
             starts_at: Some(Instant::default()),
+            started_at: None,
+            listing_without_me: None,
+            published: BTreeMap::new(),
+            ended_requests: BTreeMap::new(),
+            ended_calls: BTreeMap::new(),
             cut_until: Instant::default(),
             voted_in: 0,
             disks: [(); 2].map(disk),
@@ -95,11 +116,7 @@ impl Computer {
     }
 
     pub(super) fn start(&mut self, now: Instant, rng: &mut SimRng) {
-        let listed = self.machines();
-        let members = Members {
-            acceptors: listed.iter().map(Machine::acceptor).collect(),
-            learners: listed.iter().map(Machine::learner).collect(),
-        };
+        let members = members_of(&self.machines());
         let settings =
             GatewaySettings { retry: TIMEOUT, in_flight_max: 64, message_bytes_max: 1024 };
         let client = GatewayConfig { me: self.own.client(), settings };
@@ -129,11 +146,15 @@ impl Computer {
         if let Some(member_table) = &self.member_table {
             self.life.on_epoch(&self.own, member_table.epoch());
         }
-        self.tell_epoch();
+        self.started_at = Some(now);
     }
 
     pub(super) fn crash(&mut self, starts_at: Option<Instant>, rng: &mut SimRng) {
         (self.nodes, self.links, self.listed, self.life, self.warned_at) = Default::default();
+        self.published.clear();
+        self.ended_requests.clear();
+        self.ended_calls.clear();
+        self.started_at = None;
         self.starts_at = starts_at;
         for disk in &self.disks {
             disk.borrow_mut().crash(rng);
@@ -144,19 +165,38 @@ impl Computer {
         self.member_table.as_ref().map_or_else(|| self.file.clone(), LocalMemberTable::machines)
     }
 
-    pub(super) fn report(&self) -> String {
-        self.member_table.as_ref().map_or_else(|| file_report(&self.file), LocalMemberTable::report)
+    /// Returns the machines that this one dials and admits. Without a table of machines, these are
+    /// the machines of its file, and the members that the file no longer lists.
+    pub(super) fn admitted_machines(&self) -> Vec<Machine> {
+        let mut machines = self.machines();
+        if let Some(epoch) = self.proposer_epoch().filter(|_| self.member_table.is_none()) {
+            let is_unlisted_member =
+                |machine: &&Machine| machine.votes_in(epoch) && !machines.contains(machine);
+            let unlisted: Vec<_> = self.listed.iter().filter(is_unlisted_member).collect();
+            machines.extend(unlisted.into_iter().cloned());
+            machines.sort_by_key(|machine| machine.number);
+        }
+        machines
     }
 
+    /// Gives the machine another configuration file. As in the daemon, a file that does not list the
+    /// machine changes none of its settings, and only confirms the edit.
     pub(super) fn set_file(&mut self, file: &[Machine]) {
-        self.file = file.to_vec();
+        let is_listed = file.iter().any(|machine| machine.number == self.own.number);
+        self.listing_without_me = (!is_listed).then(|| listing_of(file));
         if let Some(member_table) = &mut self.member_table {
             member_table.on_file(&file.into());
+        } else if !is_listed {
+            return;
+        }
+        self.file = file.to_vec();
+        if let Some(host) = self.proposer_host() {
+            host.coordinator.on_file(members_of(file), host.proposer.formed());
+            host.proposer.set_file(listing_of(file));
         }
     }
 
     pub(super) fn on_epoch(&mut self, epoch: &Epoch) {
-        let before = self.epoch_number();
         self.life.on_epoch(&self.own, epoch);
         match &mut self.member_table {
             Some(member_table) => member_table.on_epoch(epoch),
@@ -165,23 +205,46 @@ impl Computer {
                     LocalMemberTable::new(epoch.clone(), self.own.clone(), &self.file);
             }
         }
-        if self.epoch_number() > before {
-            self.tell_epoch();
-        }
     }
 
-    pub(super) fn epoch_number(&self) -> u64 {
-        self.member_table.as_ref().map_or(0, |it| it.epoch().number())
+    /// Returns the proposer with its coordinator, unless the machine is down or stalled.
+    pub(super) fn proposer_host(&mut self) -> Option<&mut ProposerHost> {
+        proposer_host(&mut self.nodes, &self.own)
     }
 
-    pub(super) fn proposer(&mut self) -> Option<&mut Proposer> {
-        let node = self.nodes.get_mut(&self.own.proposer().node()).filter(|it| !it.is_stalled)?;
-        if let Host::Proposer(host) = &mut node.host { Some(&mut host.proposer) } else { None }
+    /// Calls the coordinator, and gives the proposer a turn afterwards. Returns the result and the
+    /// effects, or `None` if the machine is down or stalled.
+    pub(super) fn coordinate<T>(
+        &mut self,
+        now: Instant,
+        call: impl FnOnce(&mut Coordinator, &mut Context<'_>, &mut Vec<Effect>) -> T,
+    ) -> Option<(T, Vec<Effect>)> {
+        let host = proposer_host(&mut self.nodes, &self.own)?;
+        let result = host.coordinate(now, self.member_table.as_ref(), call);
+        self.give(self.own.proposer().node(), Arrival::Timer);
+        Some(result)
+    }
+
+    /// Returns whether the machine's proposer runs, and is not stalled.
+    pub(super) fn responds(&self) -> bool {
+        self.nodes.get(&self.own.proposer().node()).is_some_and(|node| !node.is_stalled)
+    }
+
+    pub(super) fn proposer_epoch(&self) -> Option<&Epoch> {
+        self.proposer()?.formed()
+    }
+
+    pub(super) fn known_leader(&self, now: Instant) -> Option<Ballot> {
+        self.proposer()?.status(now).leader
     }
 
     pub(super) fn leads(&self, now: Instant) -> bool {
-        let host = self.nodes.get(&self.own.proposer().node()).map(|it| &it.host);
-        matches!(host, Some(Host::Proposer(host)) if host.proposer.status(now).is_leader)
+        self.proposer().is_some_and(|proposer| proposer.status(now).is_leader)
+    }
+
+    pub(super) fn proposer(&self) -> Option<&Proposer> {
+        let host = &self.nodes.get(&self.own.proposer().node())?.host;
+        if let Host::Proposer(host) = host { Some(&host.proposer) } else { None }
     }
 
     pub(super) fn give(&mut self, to: NodeId, arrival: Arrival) {
@@ -235,14 +298,6 @@ impl Computer {
         all
     }
 
-    fn tell_epoch(&mut self) {
-        let Some(member_table) = &self.member_table else { return };
-        let (from, epoch) = (self.own.proposer().node(), Some(member_table.epoch().id()));
-        for (to, message) in member_table.announcements().map(Outbound::into_parts) {
-            self.give(to, Arrival::Message(Envelope::new(from, epoch, message)));
-        }
-    }
-
     fn new_proposer(&self, members: Members, now: Instant, rng: &mut SimRng) -> Host {
         let config = ProposerConfig {
             me: self.own.proposer(),
@@ -269,8 +324,18 @@ impl Computer {
                 format_max: FormatVersion::NEWEST,
             },
         };
-        let proposer = Proposer::new(config, now, rng.random());
-        start_proposer(proposer, members, self.own.nodes.into(), Known::default(), CLOCK_MS, now)
+        let mut proposer = Proposer::new(config, now, rng.random());
+        proposer.set_file(listing_of(&self.machines()));
+        let id_groups = (0..GROUPS).map(group).collect();
+        let coordinator = Coordinator::new(self.own.proposer(), members, id_groups);
+        start_proposer(
+            proposer,
+            coordinator,
+            self.own.nodes.into(),
+            Known::default(),
+            CLOCK_MS,
+            now,
+        )
     }
 
     fn new_acceptor(&self, now: Instant) -> Host {
@@ -313,4 +378,26 @@ impl Computer {
             LearnerHost::start(config, disk, Known::default(), (8192, Retention::default()), now);
         Host::Learner(Box::new(host.expect("the log is intact")))
     }
+}
+
+fn proposer_host<'n>(
+    nodes: &'n mut BTreeMap<NodeId, Node>,
+    own: &Machine,
+) -> Option<&'n mut ProposerHost> {
+    let node = nodes.get_mut(&own.proposer().node()).filter(|node| !node.is_stalled)?;
+    if let Host::Proposer(host) = &mut node.host { Some(host) } else { None }
+}
+
+/// Returns the acceptors and the learners of `machines`.
+pub(super) fn members_of(machines: &[Machine]) -> Members {
+    Members {
+        acceptors: machines.iter().map(Machine::acceptor).collect(),
+        learners: machines.iter().map(Machine::learner).collect(),
+    }
+}
+
+/// Returns the nodes that a configuration file with these `machines` lists.
+fn listing_of(machines: &[Machine]) -> Listing {
+    let roles = [Role::Proposer, Role::Acceptor, Role::Learner];
+    machines.iter().flat_map(|machine| machine.nodes.into_iter().zip(roles)).collect()
 }

@@ -104,7 +104,7 @@ impl Fleet {
     /// A call gives a machine another address. Before it moves there, a new one joins.
     pub(super) fn add_during_a_move(&mut self, number: u64) {
         let (id, there) = (self.id_of(number), address(100 + self.last_number));
-        self.call(MemberCall::Update(id, there.clone())).expect("a member can move");
+        self.call(&MemberCall::Update(id, there.clone())).expect("a member can move");
         let entry = self.announce(false, None);
         self.join(&entry);
         self.until("a new machine reaches one that is about to move", |fleet| {

@@ -2,31 +2,35 @@
 //!
 //! In the main world every node id has one node for ever, and links need no address. Here a link
 //! exists only if the rosters of both machines allow it, and ids and addresses are used again.
-//! `computer` is one machine, and `launch` starts it. `operator` draws the changes, `mishaps` the
-//! mistakes, and `cases` has the directed ones.
+//! `computer` is one machine, `launch` starts it, and `coordination` hosts its membership
+//! coordinator. `operator` draws the changes, and makes them through `calls` and `file_edits`.
+//! `mishaps` draws the mistakes, and `cases` has the directed ones.
 
+mod calls;
 mod cases;
 mod computer;
+mod coordination;
+mod file_edits;
 mod launch;
 mod mishaps;
 mod operator;
 
 use std::collections::BTreeMap;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::paxos::event::Event;
-use paxosd_core::paxos::machines::{CallRefusal, MemberCall, first_table};
 use paxosd_core::paxos::message::Envelope;
-use paxosd_core::paxos::proposer::Calling;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::machines::{Machine, PeerAddress};
-use paxosd_core::types::{BatchDigest, Epoch, Index, Instant, NodeId, Slot};
+use paxosd_core::types::{BatchDigest, Index, Instant, NodeId, Slot};
 use rand::RngExt;
 
+pub(crate) use self::calls::*;
 pub(crate) use self::cases::*;
 use self::computer::Computer;
+use self::coordination::Forward;
+pub(crate) use self::file_edits::*;
 pub(crate) use self::operator::run;
 use crate::host::{Arrival, Host, Output};
 use crate::oracle::OperationId;
@@ -36,11 +40,8 @@ use crate::rng::SimRng;
 /// The time between two turns of a node.
 const STEP: Duration = Duration::from_millis(10);
 
-/// Links follow the rosters after so many steps.
+/// After so many steps, the links follow the tables of machines, and each coordinator has a round.
 const STEPS_PER_ROUND: u32 = 10;
-
-/// Machines without a link compare their epochs after so many steps.
-const STEPS_PER_COMPARISON: u32 = 50;
 
 /// How many machines can have node ids at once. They are few, so that ids are soon used again.
 const GROUPS: u64 = 6;
@@ -61,8 +62,8 @@ struct Fleet {
     flights: Vec<(u64, NodeId, Envelope)>,
     /// Until then, machines crash and links fail.
     faults_until: Instant,
-    /// The call for an edit that most machines report.
-    editing: Option<Calling>,
+    /// The calls that a coordinator has sent to another, and that have no response yet.
+    forwards: Vec<Forward>,
     log: BTreeMap<Slot, BatchDigest>,
     /// The epoch of the last response to a call.
     answered: u64,
@@ -85,7 +86,7 @@ impl Fleet {
             computers,
             flights: Vec::new(),
             faults_until: now,
-            editing: None,
+            forwards: Vec::new(),
             log: BTreeMap::new(),
             answered: 0,
             expected: file,
@@ -163,48 +164,6 @@ impl Fleet {
         }
     }
 
-    /// Makes a call at whoever leads, until it has a final response.
-    fn call(&mut self, call: MemberCall) -> Result<Epoch, CallRefusal> {
-        let mut calling = Calling::new(call, self.now + WAIT_MAX * 2);
-        let epoch = self.until("a call gets its response", |fleet| {
-            fleet.submit();
-            fleet
-                .poll(&mut calling)
-                .filter(|it| !matches!(it, Err(CallRefusal::NoQuorum | CallRefusal::Format)))
-        })?;
-        assert!(epoch.number() >= self.answered, "a response has all earlier changes");
-        self.answered = epoch.number();
-        let has_joined = |it: &&Computer| it.own.votes_in(&epoch) && it.voted_in >= epoch.number();
-        let joined = self.computers.values().filter(has_joined).count();
-        assert!(2 * joined > epoch.acceptors.len(), "a quorum has the epoch of a response");
-        Ok(epoch)
-    }
-
-    fn poll(&mut self, calling: &mut Calling) -> Option<Result<Epoch, CallRefusal>> {
-        let now = self.now;
-        let ours = self.computers.values().filter(|it| !it.is_apart);
-        for number in ours.map(|it| it.own.number).collect::<Vec<_>>() {
-            let Some(proposer) = self.computer(number).proposer() else { continue };
-            if let Some(epoch) = proposer.formed().filter(|it| it.machines.is_none()).cloned()
-                && proposer.status(now).is_leader
-            {
-                let reports = self.reports(number);
-                let file = (&*self.computer(number).file, (0..GROUPS).map(group).collect());
-                calling.first = first_table(&epoch, file, &borrowed(&reports));
-            }
-            let computer = self.computer(number);
-            match computer.proposer()?.poll_call(now, calling) {
-                Poll::Ready(Err(CallRefusal::NotLeader)) => {}
-                Poll::Ready(result) => return Some(result),
-                Poll::Pending => {
-                    computer.give(computer.own.proposer().node(), Arrival::Timer);
-                    return None;
-                }
-            }
-        }
-        None
-    }
-
     fn step(&mut self) {
         (self.now, self.steps) = (self.now + STEP, self.steps + 1);
         for (number, to, envelope) in self.flights.extract_if(.., |_| self.rng.random_bool(0.8)) {
@@ -212,22 +171,18 @@ impl Fleet {
                 computer.give(to, Arrival::Message(envelope));
             }
         }
+        self.end_broken_forwards();
         for number in self.computers.keys().copied().collect::<Vec<_>>() {
             let now = self.now;
             if self.steps.is_multiple_of(STEPS_PER_ROUND) {
                 self.start_or_fail(number);
                 self.connect(number);
-                self.follow_roster(number);
+                self.run_coordinator_round(number);
             }
-            if self.steps.is_multiple_of(STEPS_PER_COMPARISON) {
-                self.compare_epochs(number);
-            }
+            self.tick_coordinator(number);
             for (node, output) in self.computer(number).turn(now) {
                 self.carry_out(number, node, output);
             }
-        }
-        if let Some(mut calling) = self.editing.take() {
-            self.editing = self.poll(&mut calling).is_none().then_some(calling);
         }
     }
 
@@ -261,7 +216,7 @@ impl Fleet {
         let Some(from) = self.computers.get(&number).filter(|it| !it.nodes.is_empty()) else {
             return;
         };
-        let listed = from.machines();
+        let listed = from.admitted_machines();
         let admits = |it: &&Computer| {
             it.listed.iter().any(|line| line.nodes == from.own.nodes)
                 && it
@@ -273,56 +228,6 @@ impl Fleet {
             listed.iter().filter_map(|to| self.reach(from, to)).filter(admits).chain([from]);
         let links = reached.flat_map(|it| it.own.nodes.map(|node| (node, it.own.number))).collect();
         self.computer(number).connect(listed, links);
-    }
-
-    /// What gossip has brought to a computer.
-    fn reports(&self, number: u64) -> BTreeMap<NodeId, String> {
-        let heard = self.computers.values().filter(|it| it.links.values().any(|to| *to == number));
-        heard.map(|it| (it.own.proposer().node(), it.report())).collect()
-    }
-
-    /// Does what the daemon's task for the roster does.
-    fn follow_roster(&mut self, number: u64) -> Option<()> {
-        let from = self.computers.get(&number).filter(|it| !it.nodes.is_empty())?;
-        let (member_table, reports) = (from.member_table.as_ref()?, self.reports(number));
-        let answers =
-            |it: &&Machine| self.reach(from, it).is_some_and(|to| to.own.number == it.number);
-        let arrived: Vec<_> = member_table.moving().filter(answers).cloned().collect();
-        let sleepers = member_table.sleepers(&borrowed(&reports));
-        let sleepers: Vec<_> = sleepers.iter().filter(answers).map(|it| it.number).collect();
-        let (epoch, edit) =
-            (member_table.epoch().clone(), member_table.confirmed_edit(&borrowed(&reports)));
-        let edit = edit.or_else(|| member_table.arrival().filter(|_| from.leads(self.now)));
-        self.editing = self.editing.take().or(edit.map(|it| Calling::new(it, self.now + WAIT_MAX)));
-        for sleeper in sleepers {
-            self.computer(sleeper).on_epoch(&epoch);
-        }
-        for machine in arrived {
-            self.computer(number).member_table.as_mut()?.on_arrived(&machine);
-        }
-        Some(())
-    }
-
-    /// Does what the daemon's task for the machines without a link does.
-    fn compare_epochs(&mut self, number: u64) -> Option<()> {
-        let from = self.computers.get(&number)?;
-        let unlinked = from.listed.iter().filter(|it| !from.links.contains_key(&it.client()));
-        let called: Vec<_> =
-            unlinked.filter_map(|it| Some(self.dial(from, &it.address)?.own.number)).collect();
-        let epoch_of = |it: &Computer| Some(it.member_table.as_ref()?.epoch().clone());
-        let (now, ours) = (self.now, epoch_of(from));
-        for other in called {
-            let other = self.computer(other);
-            if let Some(ours) = &ours {
-                other.life.on_proven_peer(&other.own, ours);
-                other.warned_at.get_or_insert(now);
-            }
-            if let Some(told) = epoch_of(other).filter(|it| self.computer(number).life.is_news(it))
-            {
-                self.computer(number).on_epoch(&told);
-            }
-        }
-        Some(())
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the main world checks the other outputs")]
@@ -363,10 +268,6 @@ impl Fleet {
             _ => {}
         }
     }
-}
-
-fn borrowed(reports: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, &str> {
-    reports.iter().map(|(node, report)| (*node, &**report)).collect()
 }
 
 fn group(place: u64) -> [NodeId; 4] {

@@ -8,7 +8,7 @@ use paxosd_core::types::machines::{Entry, Machine, MemberId, PeerAddress, Sealed
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 
-use super::{Computer, Fleet, address, line};
+use super::{Computer, Fleet, address};
 use crate::host::Host;
 
 /// Changes of one seed, after the first call.
@@ -18,11 +18,15 @@ const CHANGES: u64 = 4;
 pub(crate) fn run(seed: u64) {
     let mut fleet = Fleet::new(seed, 1 + seed % 3);
     let first_file = fleet.expected.clone();
+    if fleet.expected.len() > 2 && seed.is_multiple_of(2) {
+        fleet.faults_until = fleet.now + fleet.rng.millis(0..=2000);
+        fleet.edit_out_the_leader();
+    }
     for turn in 0..=CHANGES {
         fleet.faults_until = fleet.now + fleet.rng.millis(0..=2000);
         let (size, any) = (fleet.expected.len(), fleet.any_machine());
         // Only a call makes the first table.
-        match fleet.rng.random_range(0..if turn == 0 { 4 } else { 9 }) {
+        match fleet.rng.random_range(0..if turn == 0 { 4 } else { 12 }) {
             0 if size < 5 => fleet.add(None),
             1 if size > 1 => fleet.remove(any),
             2 => fleet.update(any),
@@ -30,6 +34,9 @@ pub(crate) fn run(seed: u64) {
             5 if size < 5 => fleet.edit(None, true),
             6 => fleet.edit(Some(any), size < 3),
             7 if size > 2 => fleet.wipe(any),
+            9 if size > 1 => fleet.revert_files(),
+            10 if size > 1 => fleet.cancel_replacement(any),
+            11 => fleet.move_leader(any),
             _ => fleet.add(Some(any)),
         }
         fleet.check();
@@ -53,7 +60,7 @@ impl Fleet {
         self.join(&entry);
         if is_learner {
             self.until("a learner that runs can be promoted", |fleet| {
-                let result = fleet.call(MemberCall::Promote(entry.id));
+                let result = fleet.call(&MemberCall::Promote(entry.id));
                 (result != Err(CallRefusal::Behind)).then_some(())
             });
         }
@@ -74,7 +81,7 @@ impl Fleet {
     ) -> Entry {
         let id = MemberId::from_random(self.rng.random());
         let new = NewMachine { id, address, is_learner, replaces, number_min: 0 };
-        let epoch = self.call(MemberCall::Add(new)).expect("a machine can be added");
+        let epoch = self.call(&MemberCall::Add(new)).expect("a machine can be added");
         let entry = table(&epoch).member(id).expect("the response has the new machine").clone();
         assert!(entry.machine.number > self.last_number, "no call uses a number again");
         self.last_number = entry.machine.number;
@@ -83,7 +90,7 @@ impl Fleet {
 
     /// Starts the machine of `entry` with empty disks.
     pub(super) fn join(&mut self, entry: &Entry) {
-        let epoch = self.call(MemberCall::Start(entry.id, None)).expect("a member can join");
+        let epoch = self.call(&MemberCall::Start(entry.id, None)).expect("a member can join");
         assert!(
             !table(&epoch).member(entry.id).is_some_and(gets_key),
             "a machine gets the key only once"
@@ -97,20 +104,24 @@ impl Fleet {
     /// Removes a machine, and mostly wipes it at once.
     pub(super) fn remove(&mut self, number: u64) {
         let id = self.id_of(number);
-        self.call(MemberCall::Remove(id)).expect("a member can be removed");
+        self.call(&MemberCall::Remove(id)).expect("a member can be removed");
         self.expected.retain(|it| it.number != number);
         if self.rng.random_bool(0.7) {
             self.computers.remove(&number);
             let other = self.any_machine();
             self.crash(other, Some(self.now));
         }
-        assert_eq!(self.call(MemberCall::Remove(id)), Err(CallRefusal::NotFound));
+        // A repeated removal succeeds only if its own first attempt may have been the cause.
+        match self.call(&MemberCall::Remove(id)) {
+            Ok(epoch) => assert!(table(&epoch).member(id).is_none(), "a removal lasts"),
+            Err(refusal) => assert_eq!(refusal, CallRefusal::NotFound),
+        }
     }
 
     /// Gives a machine another address, and moves it there only later.
     fn update(&mut self, number: u64) {
         let (id, address) = (self.id_of(number), self.free_address());
-        self.call(MemberCall::Update(id, address.clone())).expect("a member can move");
+        self.call(&MemberCall::Update(id, address.clone())).expect("a member can move");
         self.pass(Duration::from_millis(200));
         self.write();
         self.carry_to(number, &address);
@@ -130,33 +141,6 @@ impl Fleet {
         self.computers.remove(&number);
         let epoch = self.read();
         self.join(table(&epoch).numbered(number).expect("it is a member"));
-    }
-
-    /// Brings all files up to date, and then edits them one by one.
-    fn edit(&mut self, removed: Option<u64>, adds: bool) {
-        let before = self.expected.clone();
-        let nodes = *table(&self.read()).free.first().expect("some ids are free");
-        self.expected.retain(|it| Some(it.number) != removed);
-        if adds {
-            self.last_number += 1;
-            let new = line(self.last_number, nodes, self.free_address());
-            self.expected.push(new.clone());
-            let mut computer = Computer::new(new, self.expected.clone(), &mut self.rng);
-            // Alone in its file, it would form a cluster. The daemon has a marker against that.
-            computer
-                .file
-                .extend(before.iter().filter(|_| before.len() == 1 && removed.is_some()).cloned());
-            self.computers.insert(self.last_number, computer);
-        }
-        let after = self.expected.clone();
-        for machine in &before {
-            self.computer(machine.number).set_file(&before);
-        }
-        for machine in &before {
-            self.computer(machine.number).set_file(&after);
-            let pause = self.rng.millis(0..=300);
-            self.pass(pause);
-        }
     }
 
     /// One machine gets an old file for a while, and another address for itself.
@@ -220,7 +204,7 @@ impl Fleet {
     }
 
     pub(super) fn read(&mut self) -> Epoch {
-        self.call(MemberCall::Read).expect("the table can be read")
+        self.call(&MemberCall::Read).expect("the table can be read")
     }
 
     pub(super) fn any_machine(&mut self) -> u64 {
@@ -233,7 +217,7 @@ impl Fleet {
         entry.map_or(MemberId(own.client().get().into()), |it| it.id)
     }
 
-    fn free_address(&self) -> PeerAddress {
+    pub(super) fn free_address(&self) -> PeerAddress {
         let is_free =
             |it: &PeerAddress| self.computers.values().all(|other| other.own.address != *it);
         (1..99).map(address).find(is_free).expect("there are few machines")

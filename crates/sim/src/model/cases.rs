@@ -45,6 +45,37 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ApplyHalfAnEdit, play: fleet::an_old_file_evicts_nobody },
     Case { bug: Bug::MoveByShiftedName, play: fleet::shifted_names_move_nobody },
     Case { bug: Bug::HideOpenMove, play: fleet::a_machine_joins_during_a_move },
+    Case {
+        bug: Bug::FileEvictsCalledVoter,
+        play: fleet::an_old_file_removes_no_added_machine_even_if_it_stops_later,
+    },
+    Case {
+        bug: Bug::ForgetHeldRemoval,
+        play: fleet::an_old_file_removes_no_added_machine_even_if_it_stops_later,
+    },
+    Case {
+        bug: Bug::TrustBriefAbsence,
+        play: fleet::an_old_file_removes_no_added_machine_that_restarts,
+    },
+    Case {
+        bug: Bug::HoldReplacement,
+        play: fleet::a_file_replaces_an_added_machine_and_removes_a_stopped_one,
+    },
+    Case {
+        bug: Bug::ApplyOnlyOwnEdit,
+        play: fleet::members_apply_removes_the_leader_for_the_other_files,
+    },
+    Case { bug: Bug::RemovedLeaderStays, play: fleet::a_leader_that_the_files_remove_hands_over },
+    Case { bug: Bug::ForgetBegunCall, play: fleet::a_removal_succeeds_although_its_leader_crashes },
+    Case {
+        bug: Bug::RemoveOneByOne,
+        play: fleet::a_refused_removal_of_several_machines_removes_none,
+    },
+    Case {
+        bug: Bug::AnswerChangeAtOnce,
+        play: fleet::a_request_ends_when_the_members_have_changed,
+    },
+    Case { bug: Bug::NeverRelist, play: fleet::a_removed_machine_of_the_file_is_added_again },
     Case { bug: Bug::JoinFromOldTable, play: fleet::a_deposed_leader_answers_no_call },
     Case { bug: Bug::TableFromOneFile, play: fleet::the_first_table_needs_most_files },
     Case { bug: Bug::EpochFromStranger, play: fleet::the_table_of_another_cluster_is_ignored },

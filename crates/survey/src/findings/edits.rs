@@ -95,6 +95,9 @@ impl ClusterView<'_> {
             "Give all nodes the same file, and start those that it lists. If {name} has an old \
              file, give it the new one."
         );
+        if let Some(explanation) = explain_protected_removal(name, edit) {
+            return explanation;
+        }
         if !edit.waits_for.is_empty() {
             let lacking = edit.unconfirmed_by.iter().filter(|name| !edit.waits_for.contains(name));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
@@ -129,4 +132,32 @@ impl ClusterView<'_> {
         );
         (", and the members have not changed yet".to_owned(), advice)
     }
+}
+
+/// Explains why the file of the proposer `name` does not remove machines that a call has added.
+/// Returns the reason, as the end of a sentence, and the advice. Returns `None` if the edit removes
+/// no such machine.
+fn explain_protected_removal(name: &str, edit: &PendingEdit) -> Option<(String, String)> {
+    let put_back = format!(
+        "If the file of {name} is an old one, put the current file back on every machine that has \
+         the old one."
+    );
+    if !edit.held.is_empty() {
+        let machines = join_with_conjunction(&edit.held, "and");
+        let why = format!(
+            ", but a call has added {machines}, and a file alone does not remove such a machine \
+             once it was seen running"
+        );
+        let arguments = edit.held.join(" ");
+        return Some((
+            why,
+            format!("{put_back} Otherwise run `paxosd members remove {arguments}`."),
+        ));
+    }
+    if edit.may_be_restarting.is_empty() {
+        return None;
+    }
+    let machines = join_with_conjunction(&edit.may_be_restarting, "and");
+    let why = format!(", but {machines} may only be restarting");
+    Some((why, format!("{put_back} Otherwise wait half a minute.")))
 }

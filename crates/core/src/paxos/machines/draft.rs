@@ -76,19 +76,13 @@ impl MembershipDraft {
                 let entry = self.entry_mut(*id)?;
                 entry.former.take_if(|_| entry.machine.address == *address);
             }
-            MemberCall::Remove(id) if !is_retry || self.table.member(*id).is_some() => {
-                let number = self.entry_mut(*id)?.machine.number;
-                self.remove_machines(|machine| machine.number == number);
-            }
+            MemberCall::Remove(id) => self.remove_members(&[*id], is_retry)?,
+            MemberCall::RemoveAll(ids) => self.remove_members(ids, is_retry)?,
             MemberCall::Edit(epoch, edit) if *epoch == self.base_epoch_number => {
                 self.apply_file_edit(edit)?;
             }
-            // Nothing to do: a read, a repeated addition or removal, or an edit for an earlier
-            // epoch.
-            MemberCall::Read
-            | MemberCall::Add(_)
-            | MemberCall::Remove(_)
-            | MemberCall::Edit(..) => {}
+            // Nothing to do: a read, a repeated addition, or an edit for an earlier epoch.
+            MemberCall::Read | MemberCall::Add(_) | MemberCall::Edit(..) => {}
         }
         if self.members.acceptors.is_empty() || self.members.learners.is_empty() {
             return Err(CallRefusal::LastMember);
@@ -179,6 +173,20 @@ impl MembershipDraft {
             let machine = entry.machine.clone();
             self.remove_machines(|other| other.clashes_with(&machine));
         }
+        Ok(())
+    }
+
+    /// Removes the machines with the member `ids`. In a retry, they may be gone already.
+    fn remove_members(&mut self, ids: &[MemberId], is_retry: bool) -> Result<(), CallRefusal> {
+        let entries = ids.iter().filter_map(|id| self.table.member(*id));
+        let mut numbers: Vec<u64> = entries.map(|entry| entry.machine.number).collect();
+        if numbers.len() < ids.len() && !is_retry {
+            return Err(CallRefusal::NotFound);
+        }
+        if planted(Bug::RemoveOneByOne) {
+            numbers.truncate(1);
+        }
+        self.remove_machines(|machine| numbers.contains(&machine.number));
         Ok(())
     }
 

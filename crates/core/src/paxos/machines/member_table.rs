@@ -6,13 +6,13 @@
 //! newest table that it knows, the later changes to its configuration file, and the old addresses
 //! of machines that have not responded at their new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     File, FileEdit, MemberCall, NamedAddress, Reports, VoidLine, edit, find_machine,
-    format_gossip_report, machines_blocking_majority,
+    format_gossip_report, machines_blocking_majority, reported_epoch,
 };
 use crate::paxos::message::{Outbound, ToAcceptor, ToLearner};
 use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
@@ -55,6 +55,10 @@ pub struct Notes {
     /// By machine number, the old addresses of machines that have not responded at their new ones
     /// yet.
     former: BTreeMap<u64, PeerAddress>,
+    /// The numbers of the machines that `edit` deletes, and that were seen running since. Their
+    /// removal waits for an operator. Released binaries ignore this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    held_removals: BTreeSet<u64>,
 }
 
 impl LocalMemberTable {
@@ -62,7 +66,13 @@ impl LocalMemberTable {
     /// table.
     #[must_use]
     pub fn new(epoch: Epoch, own: Machine, file: &[Machine]) -> Option<Self> {
-        let notes = Notes { own, file: file.to_vec(), edit: [].into(), former: [].into() };
+        let notes = Notes {
+            own,
+            file: file.to_vec(),
+            edit: FileEdit::new(),
+            former: BTreeMap::new(),
+            held_removals: BTreeSet::new(),
+        };
         let mut member_table = Self::stored(epoch, notes)?;
         member_table.update_former_addresses(file);
         member_table.copy_former_addresses(|_| true);
@@ -121,6 +131,29 @@ impl LocalMemberTable {
         &self.notes.edit
     }
 
+    /// Returns the numbers of the machines whose removal by the pending edit waits for an operator.
+    #[must_use]
+    pub const fn held_removals(&self) -> &BTreeSet<u64> {
+        &self.notes.held_removals
+    }
+
+    /// Records that the removal of the machines with these `numbers` waits for an operator. That
+    /// lasts as long as the pending edit deletes them.
+    pub fn hold_removals(&mut self, numbers: BTreeSet<u64>) {
+        self.notes.held_removals.extend(numbers);
+        self.release_obsolete_holds();
+    }
+
+    /// Returns the machines that have been removed although the configuration file still lists
+    /// them, and that an operator may add again.
+    pub fn returnable_machines(&self) -> impl Iterator<Item = &Machine> {
+        self.notes.file.iter().filter(|line| {
+            let edit = FileEdit::from([(line.number, Some((*line).clone()))]);
+            self.table.has_removed(line.number)
+                && edit::invalid_edit_lines(&edit, &self.table).is_empty()
+        })
+    }
+
     /// Returns why the current configuration file was refused, or `None` if it was accepted.
     #[must_use]
     pub fn void_line(&self) -> Option<&VoidLine> {
@@ -138,6 +171,7 @@ impl LocalMemberTable {
         self.epoch = epoch.clone();
         let before = std::mem::replace(&mut self.table, table);
         self.drop_superseded_lines(&before);
+        self.release_obsolete_holds();
         self.update_former_addresses(&dialled);
         // While a machine changes its address, the cluster's table stores the old address too. Copy
         // that old address only if the local machine has missed the start of the change. Otherwise
@@ -267,7 +301,12 @@ impl LocalMemberTable {
     /// edit.
     #[must_use]
     pub fn report(&self) -> String {
-        format_gossip_report(self.epoch.number(), self.edit())
+        self.report_of(self.edit())
+    }
+
+    /// Returns what a machine in the same epoch publishes if its pending edit is `edit`.
+    pub(in crate::paxos) fn report_of(&self, edit: &FileEdit) -> String {
+        format_gossip_report(self.epoch.number(), edit)
     }
 
     /// Returns the other machines whose gossip shows neither this epoch nor a later one. The caller
@@ -275,9 +314,7 @@ impl LocalMemberTable {
     /// they know may be gone.
     #[must_use]
     pub fn sleepers(&self, reports: &Reports<'_>) -> Vec<Machine> {
-        let epoch_of = |machine: &Machine| {
-            reports.get(&machine.proposer().node())?.split(' ').next()?.parse().ok()
-        };
+        let epoch_of = |machine: &Machine| reported_epoch(reports.get(&machine.proposer().node())?);
         let mut machines = self.machines();
         machines.retain(|machine| {
             machine.number != self.own().number && epoch_of(machine) < Some(self.epoch.number())
@@ -290,23 +327,19 @@ impl LocalMemberTable {
     #[must_use]
     pub fn unconfirmed_by(&self, edit: &FileEdit, reports: &Reports<'_>) -> Vec<&Machine> {
         let machines = self.table.entries.iter().map(|it| &it.machine);
-        machines_blocking_majority(
-            &self.epoch,
-            machines,
-            &format_gossip_report(self.epoch.number(), edit),
-            reports,
-        )
+        machines_blocking_majority(&self.epoch, machines, &self.report_of(edit), reports)
     }
 
-    /// Returns the request that applies this machine's pending configuration edit to the cluster,
-    /// once a majority of the voting machines announces the same edit by gossip.
-    #[must_use]
-    pub fn confirmed_edit(&self, reports: &Reports<'_>) -> Option<MemberCall> {
-        let is_confirmed = || {
-            self.unconfirmed_by(self.edit(), reports).is_empty() || planted(Bug::CopyMovesItself)
-        };
-        (!self.edit().is_empty() && is_confirmed())
-            .then(|| MemberCall::Edit(self.epoch.number(), self.edit().clone()))
+    /// Returns whether `report` belongs to this epoch, and a majority of the voting machines has
+    /// published it.
+    pub(in crate::paxos) fn is_reported_by_majority(
+        &self,
+        report: &str,
+        reports: &Reports<'_>,
+    ) -> bool {
+        let machines = self.table.entries.iter().map(|entry| &entry.machine);
+        reported_epoch(report) == Some(self.epoch.number())
+            && machines_blocking_majority(&self.epoch, machines, report, reports).is_empty()
     }
 
     /// Returns the request that drops a moved machine's old address from the cluster's table. There
@@ -352,11 +385,18 @@ impl LocalMemberTable {
             next.remove(&number);
         }
         self.notes.edit = next;
+        self.release_obsolete_holds();
         self.update_former_addresses(&dialled);
         // If the local machine changes its address, forget the old one at once. No test is needed:
         // it listens at the address that its operator has set.
         self.notes.former.retain(|number, _| !moves_itself || *number != own);
         Ok(())
+    }
+
+    /// Stops holding the removal of each machine that the pending edit no longer deletes.
+    fn release_obsolete_holds(&mut self) {
+        let Notes { edit, held_removals, .. } = &mut self.notes;
+        held_removals.retain(|number| edit.get(number) == Some(&None));
     }
 
     /// Drops those machine entries from the pending edit that have become invalid, or whose machine

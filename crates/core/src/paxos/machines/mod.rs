@@ -6,7 +6,8 @@
 //!
 //! - [`MemberCall`] is an administrator's request, and `draft` computes the next table from it. The
 //!   leader proposes that table in the command that ends the epoch; see
-//!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
+//!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call). The
+//!   [coordinator](super::coordinator) takes calls and edits to the leader.
 //! - [`LocalMemberTable`] is one machine's copy of the table, which decides whom that machine
 //!   connects to. `edit` finds and validates the changes in its configuration file or flags.
 //! - [`Start`] decides whether a machine forms a cluster, joins one or resumes, and [`Life`]
@@ -71,6 +72,8 @@ pub enum MemberCall {
     Arrive(MemberId, PeerAddress),
     /// Takes a machine out of the cluster.
     Remove(MemberId),
+    /// Takes several machines out of the cluster in one change, or none of them.
+    RemoveAll(Vec<MemberId>),
     /// Applies an edit of the configuration file. The number is that of the epoch for which the
     /// edit was made, and the edit is ignored in any other epoch.
     Edit(u64, FileEdit),
@@ -133,6 +136,15 @@ pub enum CallRefusal {
     NoQuorum,
 }
 
+impl CallRefusal {
+    /// Returns whether a call that has failed for this reason may still take effect. `has_begun`
+    /// says whether a leader may have proposed the change.
+    #[must_use]
+    pub const fn leaves_outcome_open(self, has_begun: bool) -> bool {
+        has_begun && matches!(self, Self::NotLeader | Self::Timeout)
+    }
+}
+
 impl fmt::Display for MemberCall {
     /// Describes the request for the audit log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -150,6 +162,10 @@ impl fmt::Display for MemberCall {
             Self::Update(id, address) => write!(f, "move member {id} to {}", describe(address)),
             Self::Arrive(id, address) => write!(f, "confirm member {id} at {}", describe(address)),
             Self::Remove(id) => write!(f, "remove member {id}"),
+            Self::RemoveAll(ids) => {
+                let ids: Vec<_> = ids.iter().map(MemberId::to_string).collect();
+                write!(f, "remove members {}", ids.join(", "))
+            }
             Self::Edit(_, edit) => write!(f, "edit the machines {:?}", edit.keys()),
         }
     }
@@ -192,6 +208,11 @@ pub fn gets_key(entry: &Entry) -> bool {
 fn format_gossip_report(epoch: u64, lines: &FileEdit) -> String {
     let json = serde_json::to_vec(lines).expect("lines have only texts and numbers");
     format!("{epoch} {:016x}", xxh3_64(&json))
+}
+
+/// Returns the epoch number in a gossip report.
+fn reported_epoch(report: &str) -> Option<u64> {
+    report.split(' ').next()?.parse().ok()
 }
 
 /// Returns the voting `machines` that have not published the report `wanted` by gossip. Returns an

@@ -26,7 +26,7 @@ impl Members {
     }
 
     /// Returns whether every member runs on a machine that is listed in `table` and has joined.
-    pub(super) fn are_on_joined_machines(&self, table: &Table) -> bool {
+    pub(in crate::paxos) fn are_on_joined_machines(&self, table: &Table) -> bool {
         let acceptors = self.acceptors.iter().map(|it| it.node());
         let mut nodes = acceptors.chain(self.learners.iter().map(|it| it.node()));
         nodes.all(|node| table.of_node(node).is_some_and(|it| it.has_started))

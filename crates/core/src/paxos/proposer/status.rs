@@ -6,7 +6,9 @@ use std::time::Duration;
 use super::phase::{Leading, Phase, Pipeline};
 use super::{ChangeStatus, Proposer};
 use crate::paxos::edits::KnownFile;
-use crate::types::{AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, Membership, Slot};
+use crate::types::{
+    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, Membership, ProposerId, Slot,
+};
 
 /// The state of a proposer, for status pages and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +85,11 @@ impl Proposer {
             acceptors: self.formed().map_or(shared.config.acceptors.len(), |it| it.acceptors.len()),
             missing: shared.missing_acceptors(now, &acceptors),
         }
+    }
+
+    /// Returns the id of this proposer.
+    pub(in crate::paxos) const fn id(&self) -> ProposerId {
+        self.shared.config.me
     }
 
     /// Returns the id of the current epoch, if it is known.

@@ -1,0 +1,140 @@
+//! Removes whole machines by a call, and checks that a removal loses nothing.
+
+use std::time::Duration;
+
+use paxosd_config::Env;
+use paxosd_core::paxos::machines::MemberCall;
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::MemberId;
+use paxosd_survey::cluster::Machine;
+use paxosd_survey::{Kind, MembersResponse, TableMachine};
+
+use super::change::acceptor_and_learner_of;
+use crate::connect::nodes::Nodes;
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::member_calls::send_member_call;
+use crate::services::survey::{UNRESPONSIVE_STATES, fetch_cluster_state};
+
+/// A machine that `members remove` takes out of the table of machines.
+pub(super) struct Leaving<'a> {
+    /// The name by which the user has named the machine.
+    name: &'a str,
+    id: MemberId,
+}
+
+/// Returns the machines `names`, if a call can remove them all.
+///
+/// A cluster without a table of machines accepts the certificate of every machine that the files
+/// list. So if the nodes have certificates, a removal makes the first table, which revokes them.
+pub(super) fn find_leaving_machines<'a>(
+    names: &'a [String],
+    current: &MembersResponse,
+) -> Option<Vec<Leaving<'a>>> {
+    let first_table = current.first_table.as_ref().filter(|_| current.has_node_certificates);
+    let table = current.machines.as_ref().or(first_table)?;
+    let find = |name: &'a String| {
+        let by_etcd_name = |machine: &&TableMachine| machine.member_name.as_ref() == Some(name);
+        let by_name = table.iter().find(|machine| machine.name == *name);
+        let machine = by_name.or_else(|| table.iter().find(by_etcd_name))?;
+        Some(Leaving { name, id: MemberId(u64::from_str_radix(&machine.id, 16).ok()?) })
+    };
+    names.iter().map(find).collect()
+}
+
+/// Removes the `leaving` machines from the table of machines. Returns the endpoints of all
+/// proposers, with those that remain members first.
+///
+/// The leader removes all machines in one change, or none. Only a leader of version 0.4.0 or older
+/// removes just the first one, so the call is repeated for those that are left.
+pub(super) async fn remove_machines(
+    nodes: &Nodes,
+    mut leaving: Vec<Leaving<'_>>,
+    timeout: Duration,
+) -> Result<Vec<Endpoint>, Failure> {
+    let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
+    let mut removed = Vec::new();
+    loop {
+        let endpoints: Vec<_> = proposers.iter().map(|node| node.api.clone()).collect();
+        if leaving.is_empty() {
+            return Ok(endpoints);
+        }
+        let call = MemberCall::RemoveAll(leaving.iter().map(|machine| machine.id).collect());
+        let epoch = send_member_call(&nodes.client, &endpoints, call, timeout).await;
+        let epoch = epoch.map_err(|failure| with_progress(failure.into(), &removed))?;
+        let table = epoch.table();
+        let gone = leaving.extract_if(.., |machine| table.member(machine.id).is_none());
+        removed.extend(gone.map(|machine| machine.name));
+        proposers.sort_by_key(|node| table.of_node(node.id).is_none());
+    }
+}
+
+/// Adds to `failure` that the machines `removed` have already left.
+fn with_progress(failure: Failure, removed: &[&str]) -> Failure {
+    if removed.is_empty() {
+        return failure;
+    }
+    let message = format!("{}\n  already removed: {}", failure.message, removed.join(", "));
+    Failure { message, ..failure }.append_hint("next time, leave out the machines that are removed")
+}
+
+/// Warns that the machines among `names` keep their certificates, after a change that has taken
+/// their votes without a table of machines.
+pub(super) fn warn_if_certificates_stay_valid(
+    names: &[String],
+    before: &MembersResponse,
+    machines: &[Machine],
+) {
+    let is_listed = |name: &&String| machines.iter().any(|machine| machine.name == **name);
+    let listed: Vec<&str> = names.iter().filter(is_listed).map(String::as_str).collect();
+    if before.has_node_certificates && before.machines.is_none() && !listed.is_empty() {
+        output::print_to_stderr(&format!(
+            "warning: the other machines accept the certificate of {0} as long as their \
+             configuration file lists it; give them a file without {0}",
+            listed.join(", ")
+        ));
+    }
+}
+
+/// Fails if the cluster reports lost values, and one of the learners to remove (`names`) is down.
+/// That learner may have the last copy of those values. The other learners can fetch the values
+/// from it only while it runs.
+pub(super) async fn check_no_last_copy_is_removed(
+    names: &[String],
+    current: &MembersResponse,
+    nodes: &Nodes,
+    env: &Env,
+) -> Result<(), Failure> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let cluster = fetch_cluster_state(nodes, env).await?;
+    let Some(lost) =
+        cluster.findings.iter().find(|finding| finding.kind == Kind::ValuesLost.word())
+    else {
+        return Ok(());
+    };
+    for name in names {
+        let member = current
+            .machines
+            .iter()
+            .flatten()
+            .find(|machine| machine.member_name.as_ref() == Some(name));
+        let on_machine =
+            acceptor_and_learner_of(member.map_or(name, |it| &it.name), &cluster.machines);
+        let learner = on_machine.map_or_else(|| name.clone(), |[_, learner]| learner);
+        let node = cluster
+            .nodes
+            .iter()
+            .find(|node| node.name == learner || node.id.to_string() == learner);
+        if node.is_some_and(|node| {
+            node.role == Role::Learner && UNRESPONSIVE_STATES.contains(&&*node.state)
+        }) {
+            let message = format!("{name} is down, and may have the last copy. {}", lost.text);
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("start it, so that the others can repair; if it is lost, add --force"));
+        }
+    }
+    Ok(())
+}
