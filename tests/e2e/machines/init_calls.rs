@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use super::etcd_flags::shell;
+use super::old_files::give_and_wait;
 use super::site::{Site, text};
 use crate::support::released;
 
 pub(super) const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
-const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
+pub(super) const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
 pub(super) const ADMIN_FILE: &str = "paxosd-cluster/admin/cluster.yaml";
 
 #[test]
@@ -57,7 +58,7 @@ fn an_added_machine_says_why_it_waits_after_a_restore() {
 }
 
 #[test]
-fn a_refused_removal_of_several_machines_removes_none_or_names_those_it_has_removed() {
+fn a_refused_removal_of_several_machines_removes_none() {
     let mut site = cluster(Path::new(PROGRAM));
     add(&mut site, "127.0.0.14 --add", "machine4");
     fs::copy(site.path(ADMIN_FILE), site.path("cluster.yaml")).unwrap();
@@ -72,8 +73,8 @@ fn a_refused_removal_of_several_machines_removes_none_or_names_those_it_has_remo
     site.kill("machine4");
     site.wait_for("why", "machine4 is down");
     let refused = text(&site.run("members remove machine1 machine2"));
-    assert!(refused.contains("already removed: machine1\n"), "{refused}");
-    site.wait_for("members", "members: machine2, machine3, machine4\n");
+    assert!(refused.contains("would have no quorum"), "{refused}");
+    assert!(site.ok("members").contains("members: machine1, machine2, machine3, machine4\n"));
 }
 
 #[test]
@@ -85,6 +86,7 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     let before = fs::read(site.path(ADMIN_FILE)).unwrap();
     site.ok("init 127.0.0.13 --replace machine3");
     fs::write(site.path(ADMIN_FILE), &before).unwrap();
+    site.wait_for("members", "has not started yet, and will replace machine3\n");
     let why = site.wait_for("why", "has not started yet");
     assert!(!why.contains("--replace machine3"), "{why}");
     add(&mut site, "127.0.0.13 --replace machine3", "machine4");
@@ -131,12 +133,7 @@ fn an_old_file_evicts_nobody_and_why_names_it() {
     site.kill("machine3");
     add(&mut site, "127.0.0.13 --replace machine3", "machine4");
     site.wait_for_members(&[1, 2, 4]);
-    for name in &FIRST[..2] {
-        let member_table = || fs::read(site.path(&format!("{name}/data/{name}.roster"))).unwrap();
-        let before = member_table();
-        give(&site, ADMIN_FILE, &[name]);
-        site.wait("it has noted the file", || member_table() != before);
-    }
+    give_and_wait(&site, ADMIN_FILE, &FIRST[..2]);
     give(&site, "cluster.yaml", &FIRST[..2]);
     site.wait_for("why", "file of machine1, machine2 do not count");
     give(&site, ADMIN_FILE, &FIRST[..2]);
@@ -234,7 +231,7 @@ pub(super) fn add(site: &mut Site, words: &str, name: &str) {
     launch(site, Path::new(PROGRAM), name);
 }
 
-fn give(site: &Site, file: &str, machines: &[&str]) {
+pub(super) fn give(site: &Site, file: &str, machines: &[&str]) {
     for name in machines {
         shell(site, &format!("cp {file} {name}/new; mv {name}/new {name}/cluster.yaml"));
     }
