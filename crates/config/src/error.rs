@@ -110,9 +110,10 @@ pub(super) fn did_you_mean<'a>(
     let limit = if letters < 4 { 1 } else { (letters / 3).max(2) };
     let edits = |candidate: &str| {
         // If `word` is only the beginning of `candidate`, for example without the suffix `_ms`,
-        // count that as one edit.
+        // or abbreviates it, count that as one edit.
         let is_prefix = letters > 2 && candidate.starts_with(word);
-        if is_prefix { 1 } else { distance(word, candidate) }
+        let is_short_form = is_prefix || is_abbreviation(word, candidate);
+        if is_short_form { 1 } else { distance(word, candidate) }
     };
     let closest = known
         .clone()
@@ -126,6 +127,16 @@ pub(super) fn did_you_mean<'a>(
         let list: Vec<&str> = known.into_iter().collect();
         format!("; choose one of: {}", list.join(", "))
     }
+}
+
+/// Returns whether `word` is `key` with some of its parts shortened, such as `cert_file` for
+/// `certificate_file`.
+pub(super) fn is_abbreviation(word: &str, key: &str) -> bool {
+    let shortens =
+        |(short, long): (&str, &str)| short == long || short.len() > 2 && long.starts_with(short);
+    word.contains('_')
+        && word.split('_').count() == key.split('_').count()
+        && word.split('_').zip(key.split('_')).all(shortens)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use serde_yaml::{Mapping, Value};
 
-use super::error::{ConfigError, did_you_mean};
+use super::error::{ConfigError, did_you_mean, is_abbreviation};
 use super::lenient;
 use super::locate::KeyPath;
 use super::machines::{MachineConfig, ROLES};
@@ -345,16 +345,27 @@ fn describe_valid_values(key: &str, kind: ValueKind) -> String {
 /// Returns the error message for an unknown `key`. The message names the section that has such a
 /// key, or else suggests one of the `known` keys.
 pub(super) fn unknown_key_message(key: &str, known: &[&str]) -> String {
-    let elsewhere: Vec<String> = SECTIONS
+    if let Some(sections) = sections_with(key) {
+        return format!("unknown key `{key}`; it belongs under {sections}");
+    }
+    let mut all_keys = SECTIONS.iter().flat_map(|(_, settings)| key_names(settings));
+    let misplaced = all_keys.find(|full| is_abbreviation(key, full) && !known.contains(full));
+    match misplaced.and_then(|full| Some((full, sections_with(full)?))) {
+        Some((full, sections)) => {
+            format!("unknown key `{key}`; did you mean `{full}` under {sections}?")
+        }
+        None => format!("unknown key `{key}`{}", did_you_mean(key, known.iter().copied())),
+    }
+}
+
+/// Lists the sections that have the setting `key`, for a message. Returns `None` if none has it.
+fn sections_with(key: &str) -> Option<String> {
+    let sections: Vec<String> = SECTIONS
         .iter()
         .filter(|(_, known)| kind_of(known, key).is_some())
         .map(|(section, _)| format!("`{section}:`"))
         .collect();
-    if elsewhere.is_empty() {
-        format!("unknown key `{key}`{}", did_you_mean(key, known.iter().copied()))
-    } else {
-        format!("unknown key `{key}`; it belongs under {}", elsewhere.join(" or "))
-    }
+    (!sections.is_empty()).then(|| sections.join(" or "))
 }
 
 /// The names that are allowed at the top of the file.

@@ -163,6 +163,16 @@ mod a_rule {
                  `heartbeat_ms`?",
             ),
             (
+                "tls: {cert_file: a}\n",
+                "c.yaml:5:7: tls.cert_file: unknown key `cert_file`; did you mean \
+                 `certificate_file`?",
+            ),
+            (
+                "api: {cert_file: a}\n",
+                "c.yaml:5:7: api.cert_file: unknown key `cert_file`; did you mean \
+                 `certificate_file` under `tls:` or `callers:`?",
+            ),
+            (
                 "elections: {}\n",
                 "c.yaml:5:1: elections: unknown key `elections`; did you mean `election`?",
             ),
