@@ -634,6 +634,16 @@ async fn health_that_is_told_no_node_leads_to_those_there_are() {
 }
 
 #[tokio::test]
+async fn health_of_an_unknown_name_does_not_blame_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = cluster_file(dir.path(), "127.0.0.1", [None; 3]);
+    let output = paxosd(&["health", "--name", "nope", "--config", &file]).await;
+    assert_eq!(code(&output), 1);
+    let expected = format!("paxosd: {file} lists no node `nope`; choose one of: ");
+    assert!(err(&output).starts_with(&expected), "{}", err(&output));
+}
+
+#[tokio::test]
 async fn health_finds_this_nodes_own_monitor_port() {
     let dir = tempfile::tempdir().unwrap();
     let node = StandIn::start(&[(200, "{}")]).await;

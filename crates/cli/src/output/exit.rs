@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::{fmt, io};
 
 use paxosd_client::{Error, ErrorKind};
-use paxosd_config::ConfigErrors;
+use paxosd_config::{ConfigErrors, Location};
 use paxosd_http::BindError;
 use paxosd_storage::DiskError;
 
@@ -136,6 +136,11 @@ impl fmt::Display for Failure {
 
 impl From<ConfigErrors> for Failure {
     fn from(errors: ConfigErrors) -> Self {
+        // A wrong option, such as an unknown name, is not a mistake in the file.
+        if errors.iter().all(|error| error.place == Location::CommandLine) {
+            let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
+            return Self::new(Exit::Error, messages.join("\n  "));
+        }
         // Editors and other tools look for `file:line:column` at the beginning of a line, so these
         // lines are not indented.
         Self::new(Exit::Error, format!("the configuration has errors:\n{errors}"))
