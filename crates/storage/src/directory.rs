@@ -21,7 +21,7 @@ use super::identity::{new_storage_id, read_identity, recover_storage_id, write_i
 use super::restore::check_no_unfinished_restore;
 use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};
 
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 
 /// The locked storage directory of one node.
 ///

@@ -15,7 +15,7 @@ use super::DiskError;
 use super::segments::list_names;
 
 /// The start of the marker file's name. The segment number and the offset follow.
-const NAME_PREFIX: &str = "newest-segment-";
+pub(super) const NAME_PREFIX: &str = "newest-segment-";
 
 /// An empty file in a node's directory whose name records how far the journal has been written. It
 /// reveals a journal that has lost its end.

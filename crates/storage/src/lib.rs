@@ -40,6 +40,7 @@ mod stopped_nodes;
 #[cfg(test)]
 mod tests;
 mod uncached;
+mod unused;
 mod value_files;
 
 pub use checkpoint::read_checkpoint;
@@ -72,3 +73,5 @@ pub use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
 #[doc(hidden)]
 pub use uncached::is_bad_sector;
+#[doc(hidden)]
+pub use unused::{CATCHING_UP_FILE, clear_if_unused};

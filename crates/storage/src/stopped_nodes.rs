@@ -47,6 +47,21 @@ impl StoppedDirectory {
         let segments = ReadOnlySegments { generations, reader, _lock: lock };
         Ok(Some(Self { path: path.to_owned(), identity, storage, segments }))
     }
+
+    /// Returns whether this acceptor's journal is intact, and has no epoch and hence no vote.
+    pub(super) fn replays_as_new_acceptor(self) -> bool {
+        let opened = open_acceptor_journal(self.identity, self.storage, self.segments);
+        opened.is_ok_and(|(durable, recovery)| {
+            durable.acceptor().epoch().is_none() && recovery.torn.is_none()
+        })
+    }
+
+    /// Returns whether this learner's log is intact, and has no epoch and hence no slot. The caller
+    /// must have checked that there is no checkpoint.
+    pub(super) fn replays_as_new_learner(self) -> bool {
+        let opened = LogFile::open(self.storage, self.segments, None);
+        opened.is_ok_and(|(_, kept)| kept.state.is_none() && kept.recovery.torn.is_none())
+    }
 }
 
 /// A read-only view of the segments of a stopped node.
