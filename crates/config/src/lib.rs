@@ -18,7 +18,8 @@
 //!   selects several nodes to run in one process.
 //! - `ports` and `url` determine where a node is reached. `default_names` names the nodes of
 //!   unlisted machines.
-//! - `origin` rereads the file, and `change` decides what a running node does with the changes.
+//! - `origin` rereads the file. `verdict` refuses a file that changes what is fixed in the cluster,
+//!   and `change` decides what a running node does with the other changes.
 //! - `formed` compares the file with the settings that were fixed when the cluster was formed.
 //! - `table` substitutes the log's table of machines for the machines in the file.
 //! - `locate`, `source` and `error` find where a value was written, and report it in errors.
@@ -46,6 +47,7 @@ mod table;
 mod text;
 mod units;
 mod url;
+mod verdict;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -75,6 +77,8 @@ pub use text::{Encoding, NotText};
 pub use units::Unit;
 #[doc(hidden)]
 pub use url::Url;
+#[doc(hidden)]
+pub use verdict::{Contradiction, KnownCluster, KnownName, NodeIdentity, Objection, Verdict};
 
 // Aliases that keep the names from earlier releases working for renamed items.
 #[doc(hidden)]

@@ -42,7 +42,8 @@ pub(super) enum TakesEffect {
     Now,
     /// At the node's next restart. Until then the node keeps the old value.
     NextStart,
-    /// Never, because the value was fixed when the cluster was formed. The node refuses the change.
+    /// Never, because the value was fixed when the cluster was formed. The module `verdict` refuses
+    /// any value but the cluster's.
     Never,
 }
 

@@ -2,12 +2,12 @@
 //! ones need a restart, and which ones it refuses.
 //!
 //! A node never applies part of a refused file. `schema` declares for each setting when a change
-//! takes effect. This module also handles the list of nodes: any node can be added, moved or
-//! removed. That does not change who votes by itself. The proposers change the membership
-//! afterwards.
+//! takes effect, and `verdict` guards the settings that never change. This module also handles the
+//! list of nodes: any node can be added, moved or removed. That does not change who votes by
+//! itself. The proposers change the membership afterwards.
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use serde::Serialize;
 
@@ -17,6 +17,7 @@ use super::machines::MachineConfig;
 use super::rules;
 use super::schema::{Config, NodeConfig, TakesEffect};
 use super::source::SourceText;
+use super::verdict::{KnownCluster, NodeIdentity};
 
 /// The outcome of applying a changed file to a running node.
 #[derive(Debug, Clone)]
@@ -61,20 +62,13 @@ impl Changes<'_> {
         let old_text = display_value(old);
         let new_text = display_value(new);
         match when {
-            TakesEffect::Now => {
+            // A fixed setting gets here only if the new value is the cluster's.
+            TakesEffect::Now | TakesEffect::Never => {
                 self.applied_now.push(format!("{path}: {old_text} -> {new_text}"));
                 new.clone()
             }
             TakesEffect::NextStart => {
                 self.awaiting_restart.push(format!("{path}: {old_text} -> {new_text}"));
-                old.clone()
-            }
-            TakesEffect::Never => {
-                let message = format!(
-                    "{old_text} cannot change to {new_text}, because it was fixed when the cluster \
-                     was formed; write {old_text} again"
-                );
-                self.refuse(path, message);
                 old.clone()
             }
         }
@@ -94,7 +88,8 @@ fn display_value(value: &impl Serialize) -> String {
 
 impl Config {
     /// Applies `new`, a later version of the same file, to this running configuration. `me` is the
-    /// running node, and `new_me` is the same node as the new file describes it.
+    /// running node, and `new_me` is the same node as the new file describes it. Assumes that the
+    /// cluster was formed with this configuration.
     ///
     /// # Errors
     /// One error for each refused change. In that case no change is applied, not even a valid one.
@@ -104,13 +99,37 @@ impl Config {
         me: &NodeConfig,
         new_me: &NodeConfig,
     ) -> Result<Followed, ConfigErrors> {
+        let verdict = new.verdict(&KnownCluster::formed_with(self));
+        let objections = verdict.0.into_iter().map(|objection| objection.error).collect();
+        self.follow_unless_refused(new, me, new_me, objections)
+    }
+
+    /// Like [`Config::follow`], for a file to which the cluster has no objection: see
+    /// [`Config::verdict`].
+    ///
+    /// # Errors
+    /// One error for each change that this process cannot make while it runs.
+    #[doc(hidden)]
+    pub fn follow_accepted(
+        &self,
+        new: &Self,
+        me: &NodeConfig,
+        new_me: &NodeConfig,
+    ) -> Result<Followed, ConfigErrors> {
+        self.follow_unless_refused(new, me, new_me, Vec::new())
+    }
+
+    /// Applies `new` to this configuration. `refusals` are the errors that are known already.
+    fn follow_unless_refused(
+        &self,
+        new: &Self,
+        me: &NodeConfig,
+        new_me: &NodeConfig,
+        refusals: Vec<ConfigError>,
+    ) -> Result<Followed, ConfigErrors> {
         let source = &new.source;
-        let mut changes = Changes {
-            source,
-            applied_now: Vec::new(),
-            awaiting_restart: Vec::new(),
-            refusals: Vec::new(),
-        };
+        let mut changes =
+            Changes { source, applied_now: Vec::new(), awaiting_restart: Vec::new(), refusals };
         let config = self.merge_live_changes(new, me, new_me, &mut changes);
         let Changes {
             applied_now: taken, awaiting_restart: mut waiting, refusals: refused, ..
@@ -267,8 +286,7 @@ impl Config {
         machines
     }
 
-    /// Returns the nodes to use from now on. Refuses a new id or role for an existing node, and a
-    /// new name for `me`.
+    /// Returns the nodes to use from now on. Refuses a new name, id or role for `me`.
     fn merged_nodes(
         &self,
         new: &Self,
@@ -289,13 +307,7 @@ impl Config {
         for old_node in self.nodes.iter().filter(|old_node| new.node(old_node.id).is_none()) {
             changes.applied_now.push(format!("nodes: {} removed", describe(old_node)));
         }
-        let nodes = (0..).zip(&new.nodes).map(|(position, node)| {
-            let path = new.node_path(position);
-            if let Some(other) = self.named(&node.name).filter(|other| other.id != node.id) {
-                let message =
-                    format!("{} cannot get another id; write {1}", describe(other), other.id);
-                changes.refuse(&path.key("id"), message);
-            }
+        let nodes = new.nodes.iter().map(|node| {
             // This node may have joined by gossip, and so be absent from the old file. Compare its
             // new entry with the address that it actually uses.
             let old_node = if node.id == me.id { Some(me) } else { self.node(node.id) };
@@ -309,9 +321,9 @@ impl Config {
                 // same host. So a change means only that such a machine was removed. Keep the old
                 // value, by which the other nodes can still reach this node.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
-                return changes.merge_node(&path, true, old_node, &node);
+                return changes.merge_node(true, old_node, &node);
             }
-            changes.merge_node(&path, node.id == me.id, old_node, node)
+            changes.merge_node(node.id == me.id, old_node, node)
         });
         nodes.collect()
     }
@@ -327,23 +339,15 @@ impl Config {
 impl Changes<'_> {
     /// Records the changes to one node, and returns the entry to use from now on. Another node's
     /// new address applies at once. This node's own new address (`is_me`) applies after a restart.
-    fn merge_node(
-        &mut self,
-        path: &KeyPath,
-        is_me: bool,
-        old: &NodeConfig,
-        new: &NodeConfig,
-    ) -> NodeConfig {
+    fn merge_node(&mut self, is_me: bool, old: &NodeConfig, new: &NodeConfig) -> NodeConfig {
         let NodeConfig { name, id, role, host, api_port, monitor_port } = old;
-        if new.role != *role {
-            let message = format!("{} cannot change its role; write {role} again", describe(old));
-            self.refuse(&path.key("role"), message);
-        }
         let when = if is_me { TakesEffect::NextStart } else { TakesEffect::Now };
         let node_key = KeyPath::top(name);
+        let role_key = node_key.key("role");
+        self.merge_setting(&role_key, TakesEffect::Now, &role.as_str(), &new.role.as_str());
         NodeConfig {
             id: *id,
-            role: *role,
+            role: new.role,
             name: self.merge_setting(&node_key.key("name"), TakesEffect::Now, name, &new.name),
             host: self.merge_setting(&node_key.key("host"), when, host, &new.host),
             api_port: self.merge_setting(&node_key.key("api_port"), when, api_port, &new.api_port),
@@ -358,6 +362,6 @@ impl Changes<'_> {
 }
 
 /// Formats a node for a message, such as `acceptor1 (acceptor, id 4)`.
-pub(super) fn describe(node: &NodeConfig) -> String {
-    format!("{} ({}, id {})", node.name, node.role, node.id)
+fn describe(node: &NodeConfig) -> String {
+    NodeIdentity::from(node).to_string()
 }

@@ -6,7 +6,7 @@ use crate::schema::SECTIONS;
 use crate::tests::with_new_settings;
 
 /// A valid file. From line 3 on, each line has one node.
-const FILE: &str = "\
+pub(crate) const FILE: &str = "\
 cluster: {name: paxos}
 nodes:
   - {name: p1, id: 1, role: proposer, host: p1, api_port: 3001, monitor_port: 8000}
@@ -18,7 +18,7 @@ nodes:
 const ANOTHER: &str =
     "  - {name: n5, id: 5, role: ROLE, host: n5, api_port: 7001, monitor_port: 8000}\n";
 
-fn parse(text: &str) -> Config {
+pub(crate) fn parse(text: &str) -> Config {
     Config::parse("c.yaml".to_owned(), text.to_owned(), &Env::new()).unwrap()
 }
 

@@ -6,10 +6,19 @@ mod tests;
 
 use paxosd_core::types::{AcceptorId, Epoch, LearnerId, LogLimits, Role};
 
-use super::change::describe;
 use super::error::{ConfigError, ConfigErrors};
 use super::locate::KeyPath;
 use super::schema::Config;
+use super::verdict::NodeIdentity;
+
+/// A fixed limit whose value in the file differs from the cluster's.
+pub(super) struct ChangedLimit {
+    pub(super) path: KeyPath,
+    /// The value in the file.
+    pub(super) written: u64,
+    /// The value with which the cluster was formed.
+    pub(super) formed: u64,
+}
 
 impl Config {
     /// Returns how long learners remember sessions and idempotency keys in a cluster that is formed
@@ -62,7 +71,7 @@ impl Config {
                 Some(_) | None => continue,
             };
             let mut error = self.source.error(&self.node_path(position), message);
-            error.key = describe(node);
+            error.key = NodeIdentity::from(node).to_string();
             errors.push(error);
         }
         // Report each voting acceptor that the configuration does not list. A missing learner is
@@ -83,19 +92,28 @@ impl Config {
     /// Compares the limits that were fixed when the cluster was formed, and returns an error for
     /// each one that differs between the configuration file and `epoch`.
     fn limit_mismatches(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
+        self.changed_limits(epoch.limits).map(|ChangedLimit { path, written, formed }| {
+            let message = format!(
+                "{written} has no effect, because the cluster was formed with {formed}; write \
+                 {formed}"
+            );
+            self.source.error(&path, message)
+        })
+    }
+
+    /// Returns each fixed limit of the file that differs from the limits `formed`.
+    pub(super) fn changed_limits(&self, formed: LogLimits) -> impl Iterator<Item = ChangedLimit> {
         let here = self.log_limits();
-        let formed = epoch.limits;
         let limits = [
             ("idempotency_window", here.idempotency_window, formed.idempotency_window),
             ("session_window", here.session_window, formed.session_window),
             ("sessions_max", here.sessions_max, formed.sessions_max),
         ];
         let differing = limits.into_iter().filter(|(_, here, formed)| here != formed);
-        differing.map(|(key, here, formed)| {
-            let message = format!(
-                "{here} has no effect, because the cluster was formed with {formed}; write {formed}"
-            );
-            self.source.error(&KeyPath::top("limits").key(key), message)
+        differing.map(|(key, written, formed)| ChangedLimit {
+            path: KeyPath::top("limits").key(key),
+            written,
+            formed,
         })
     }
 }
