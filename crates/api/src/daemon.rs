@@ -50,7 +50,8 @@ pub fn run_blocking(
 /// configuration file, which it finds through its `Origin`.
 ///
 /// # Errors
-/// When a node cannot start, or its disk fails. This stops all nodes of the process.
+/// When a node cannot start, or its disk fails. This stops all nodes of the process. They also
+/// stop if they have started with a wrong file, and can follow its correction only by a new start.
 pub async fn run(
     config: Config,
     nodes: Vec<(NodeConfig, Origin)>,
@@ -188,6 +189,6 @@ async fn start(
         info!(target: LOG_TARGET, node = %me.name, role = %me.role, api, monitor, peer, "serving");
     }
     readiness::announce(shared, roles);
-    reload::start(shared, reloads);
+    reload::start(shared, gossip, reloads);
     Ok(node)
 }

@@ -1,8 +1,10 @@
-//! Helpers for the current process: running async code, finding its own binary, and exiting when
-//! its parent exits.
+//! Helpers for the current process: running async code, finding its own binary, starting it
+//! again, and exiting when its parent exits.
 
 use std::io;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -24,6 +26,18 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 pub(crate) fn current_binary_path() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
+}
+
+/// Replaces this process with a new run of the same command line. The process id stays, so a
+/// supervisor notices nothing. Returns only if that fails.
+pub(crate) fn start_over() -> Failure {
+    let mut arguments = std::env::args_os();
+    let program = arguments.next().unwrap_or_default();
+    let error = match current_binary_path() {
+        Ok(binary) => Command::new(binary).arg0(program).args(arguments).exec(),
+        Err(error) => error,
+    };
+    Failure::io("start over with the corrected configuration", &error).hint("start it again")
 }
 
 /// Makes the kernel send SIGKILL to this process when the process `parent` exits for any reason. An

@@ -108,6 +108,22 @@ impl OtherCluster {
             Self::Epoch { found, .. } => u64::from_str_radix(found, 16).ok().map(EpochDigest),
         }
     }
+
+    /// Returns the other cluster name with which a majority of `total` nodes has responded, if
+    /// there is one. `responses` are those of the nodes that belong to other clusters.
+    #[doc(hidden)]
+    pub fn name_of_majority<'r>(
+        responses: impl Iterator<Item = &'r Self>,
+        total: usize,
+    ) -> Option<&'r str> {
+        let names = responses.filter_map(|other| match other {
+            Self::Name { found, .. } => Some(found.as_str()),
+            Self::Epoch { .. } => None,
+        });
+        let names: Vec<&str> = names.collect();
+        let count = |name: &str| names.iter().filter(|other| **other == name).count();
+        names.iter().copied().find(|name| count(name) > total / 2)
+    }
 }
 
 impl ClusterId {

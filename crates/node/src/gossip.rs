@@ -22,7 +22,7 @@ use super::acceptor::AcceptorState;
 use super::clock::sleep_until_next_second;
 use super::duplicates::DuplicateGuard;
 use super::peers::{Directory, Peer};
-use super::{Roles, Shared, gateway, learner, names};
+use super::{Roles, Shared, gateway, known, learner, names};
 
 /// A request to the gossip task from the rest of the node.
 #[derive(Debug)]
@@ -232,7 +232,7 @@ async fn role_gossip_entries(roles: &Roles) -> Vec<(&'static str, String)> {
     if let Some(acceptor) = &roles.acceptor {
         let status = acceptor.status();
         let is_voting = matches!(status.state, AcceptorState::Voting(_));
-        facts.push(("voting", is_voting.to_string()));
+        facts.push((known::VOTING_GOSSIP_KEY, is_voting.to_string()));
         facts.push(("promised", number(status.promised)));
         facts.push(("durable_slot", status.highest_voted.to_string()));
         facts.push(("trimmed_slot", status.trimmed_slot.to_string()));
@@ -339,8 +339,10 @@ impl Task {
             }
             Call::Ended(to, Some(reply)) => {
                 self.foreign_nodes.remove(&to);
+                let is_admitted = reply.cluster.is_some();
                 let input = Input::Answered { to, reply };
                 self.service.gossip.step(now, input, &mut self.pending_effects);
+                self.update_joining(is_admitted);
             }
             Call::Ended(to, None) => {
                 self.service.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
@@ -348,14 +350,13 @@ impl Task {
             Call::Stranger(to, other) => {
                 self.on_foreign_node(&to, other);
                 self.detect_new_cluster();
+                self.update_joining(false);
                 self.service.gossip.step(now, Input::Failed { to }, &mut self.pending_effects);
             }
             Call::View(reply) => super::send_reply(reply, self.service.gossip.view(now)),
             Call::Publish(facts) => {
                 for (key, value) in facts {
-                    if let Err(error) = self.service.gossip.publish(key, &value) {
-                        debug!(%error, "not published");
-                    }
+                    self.publish(key, &value);
                 }
             }
         }
@@ -369,16 +370,47 @@ impl Task {
         let settings = settings_of(config);
         self.service.gossip.set_closed(!config.machines.is_empty());
         self.service.gossip.reconfigure(now, settings, &seeds, &mut self.pending_effects);
+        self.publish(known::LISTED_GOSSIP_KEY, &known::format_listed(config));
+        self.update_joining(false);
         self.remember_names(config);
         self.publish_peers();
     }
 
-    /// Gossips the current epoch and its members. Only acceptors and learners do this, because only
-    /// they store the epoch on disk.
+    fn publish(&mut self, key: &str, value: &str) {
+        if let Err(error) = self.service.gossip.publish(key, value) {
+            debug!(%error, "not published");
+        }
+    }
+
+    /// Records whether this process has joined its cluster, or has found another cluster instead.
+    /// `is_admitted` is true if a node has just accepted this node's gossip.
+    fn update_joining(&self, is_admitted: bool) {
+        let shared = &self.shared;
+        if shared.has_joined() {
+            return;
+        }
+        let is_formed = || {
+            let view = self.service.gossip.view(shared.clock.now());
+            view.nodes.iter().any(|node| node.epoch_members().is_some())
+        };
+        if is_admitted && is_formed() {
+            shared.neighbours.joining.set_joined();
+        }
+        let config = shared.config();
+        let others = config.with_role(Role::Acceptor).filter_map(|acceptor| {
+            self.foreign_nodes.get(&parse_address(&acceptor.host, acceptor.api_port).ok()?)
+        });
+        let name = OtherCluster::name_of_majority(others, config.acceptors().len());
+        *shared.other_cluster_name.lock() = name.map(str::to_owned);
+    }
+
+    /// Gossips the current epoch, with its members and limits. Only acceptors and learners do this,
+    /// because only they store the epoch on disk.
     fn publish_epoch(&mut self) {
-        let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
-        if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
-            self.service.gossip.set_epoch(epoch);
+        let epoch = self.shared.epoch.borrow().clone();
+        if let Some(epoch) = epoch.filter(|_| known::stores_data(self.shared.me.role)) {
+            self.service.gossip.set_epoch(&epoch);
+            self.publish(known::LIMITS_GOSSIP_KEY, &known::format_limits(epoch.limits));
         }
     }
 
@@ -474,8 +506,13 @@ impl Task {
             return;
         }
         let called = self.dialled_address(at);
-        let text =
-            format!("the node at {called} {other}; correct its address in the configuration");
+        let advice = match other {
+            OtherCluster::Name { .. } => {
+                "correct its address in the configuration, or `cluster.name` where it is wrong"
+            }
+            OtherCluster::Epoch { .. } => "correct its address in the configuration",
+        };
+        let text = format!("the node at {called} {other}; {advice}");
         warn!("{text}");
         self.shared.ring.note("other-cluster", None, text);
         if self.foreign_nodes.len() >= FOREIGN_NODES_MAX {

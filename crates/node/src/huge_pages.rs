@@ -44,7 +44,16 @@ impl HugePages {
                 None => sleep_until_next_second().await,
             }
         }
-        disable_transparent_huge_pages(false).ok();
+    }
+}
+
+impl Drop for HugePages {
+    /// Enables huge pages again. A process that starts over would otherwise inherit the setting,
+    /// and take it for the operator's.
+    fn drop(&mut self) {
+        if self.is_disabled {
+            disable_transparent_huge_pages(false).ok();
+        }
     }
 }
 

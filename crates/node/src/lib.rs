@@ -26,6 +26,8 @@ pub mod gateway;
 pub mod gossip;
 mod huge_pages;
 pub mod inbox;
+mod joining;
+mod known;
 #[doc(hidden)]
 pub mod last_good;
 pub mod learner;
@@ -67,6 +69,8 @@ pub use self::disk::Disk;
 pub use self::failure::Failure;
 #[doc(hidden)]
 pub use self::huge_pages::HugePages;
+#[doc(hidden)]
+pub use self::joining::StartOver;
 #[doc(hidden)]
 pub use self::own_host::{own_alias, own_host};
 pub use self::roles::Roles;

@@ -18,6 +18,7 @@ use tracing::debug;
 use super::acceptor::AcceptorHandle;
 use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
+use super::joining::Joining;
 use super::learner::LearnerHandle;
 use super::life::SharedLife;
 use super::member_table::{self, SharedMemberTable};
@@ -48,6 +49,8 @@ pub struct Neighbours {
     gossip_handles: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// The local member table and the membership state of each machine, by machine number.
     machine_states: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
+    /// Whether this process has joined its cluster.
+    pub(super) joining: Joining,
     /// The connections to other processes. The links of all nodes of this process share them.
     pub(super) trunks: Arc<Trunks>,
     /// The gossip connections, which all nodes of this process share.
@@ -80,6 +83,7 @@ impl Neighbours {
             nodes,
             started_nodes: RwLock::default(),
             machine_states: Mutex::default(),
+            joining: Joining::default(),
             learner: OnceLock::new(),
             acceptor: OnceLock::new(),
             learner_metrics: OnceLock::new(),

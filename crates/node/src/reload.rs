@@ -4,20 +4,26 @@
 //! it reports nothing for changes on another machine's disk, in a mounted directory or on a network
 //! file system. It also reports different events for a file that is written in place, replaced by a
 //! rename, or swapped by the symbolic link of Kubernetes. Comparing the text works everywhere.
+//!
+//! The verdict on a file depends on what the cluster knows, which a node learns only over time. So
+//! the watcher also judges an unchanged file again, including the file that the node started with.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxosd_config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
+use paxosd_config::{
+    Config, ConfigErrors, Followed, KnownCluster, NodeConfig, NodeIdentity, Origin, Verdict,
+};
 use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::machines::Machine;
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::clock::sleep_until_next_second;
+use super::gossip::{Call, GossipHandle};
+use super::known::Observations;
 use super::telemetry::LogControl;
-use super::{Shared, access, gossip, last_good, member_table};
+use super::{Shared, StartOver, access, gossip, last_good, member_table};
 
 /// What a node needs to reload its configuration file.
 #[derive(Debug)]
@@ -51,16 +57,34 @@ struct ConfigWatcher {
     /// The machines that were last copied from the cluster's table of machines into the running
     /// configuration.
     applied_machines: Option<Vec<Machine>>,
-    /// Why the node has rejected the configuration file, or `None` if it has accepted the file.
-    rejection_reason: watch::Sender<Option<String>>,
+    gossip: GossipHandle,
+    /// What gossip has shown about the cluster's fixed settings.
+    observations: Observations,
+    /// The last valid file with its verdict. `None` while the file is invalid.
+    judged: Option<JudgedFile>,
+}
+
+/// A valid configuration file, and the cluster's objections to it when it was last judged.
+struct JudgedFile {
+    /// The file, combined with the cluster's table of machines.
+    config: Config,
+    verdict: Verdict,
+}
+
+/// How a node follows a changed file.
+enum Change {
+    /// The running node applies the changes.
+    InPlace(Box<Followed>),
+    /// The process starts again. The file describes the node like this.
+    StartOver(NodeConfig),
 }
 
 /// Starts the task that watches the configuration file and serves the last valid configuration.
 #[doc(hidden)]
-pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
+pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let last_text = Ok(shared.config().text().to_owned());
-    let (refusal, refusals) = watch::channel(None);
+    let refusals = shared.config_refusal.subscribe();
     let origin = reloads.origin.clone();
     let me = shared.me.clone();
     let config = shared.current_config.subscribe();
@@ -76,7 +100,12 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
         last_text,
         applied_machines: machines,
         credential_error: None,
-        rejection_reason: refusal,
+        gossip: gossip.clone(),
+        observations: Observations::default(),
+        judged: Some(JudgedFile {
+            config: (*shared.config()).clone(),
+            verdict: Verdict::default(),
+        }),
     };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
@@ -96,6 +125,7 @@ impl ConfigWatcher {
                 biased;
                 Some(()) = self.reloads.hangup.recv() => {
                     info!("SIGHUP: reading the configuration again");
+                    self.observe_cluster().await;
                     if let Some(found) = self.read_file_uncached().await {
                         self.apply_or_reject(found).await;
                     }
@@ -121,7 +151,8 @@ impl ConfigWatcher {
         if new.lines() != running.lines() {
             self.last_text = Ok(running.text().to_owned());
             // If a certificate cannot be read now, leave `self.applied_machines` unchanged, so that
-            // the next poll tries again.
+            // the next poll tries again. The table needs no verdict, because it is the cluster's.
+            self.judged = Some(JudgedFile { config: new.clone(), verdict: Verdict::default() });
             if !self.try_apply(&new, self.credential_error.clone()).await
                 && self.credential_error.is_some()
             {
@@ -135,11 +166,14 @@ impl ConfigWatcher {
     /// [`FILE_SETTLE_TIME`].
     async fn poll_file(&mut self) {
         self.apply_member_table().await;
+        self.observe_cluster().await;
         let origin = self.reloads.origin.clone();
         let file = &self.shared.neighbours.config_file_text;
         let Some(found) = file.get(FILE_SETTLE_TIME, move || origin.read()).await else { return };
         if found == self.last_text {
-            if let Some(why) = self.credential_error.clone() {
+            if self.has_verdict_changed() {
+                self.apply_or_reject(found).await;
+            } else if let Some(why) = self.credential_error.clone() {
                 self.apply_or_reject_without_repeating(found, Some(why)).await;
             }
             return;
@@ -148,6 +182,30 @@ impl ConfigWatcher {
         if self.read_file_uncached().await.as_ref() == Some(&found) {
             self.apply_or_reject(found).await;
         }
+    }
+
+    /// Updates what this node knows about the cluster's fixed settings.
+    async fn observe_cluster(&mut self) {
+        if let Some(view) = self.gossip.ask(Call::View).await {
+            self.observations.observe(&view, &self.shared.config());
+        }
+    }
+
+    /// Returns whether the last valid file would now get another verdict.
+    fn has_verdict_changed(&self) -> bool {
+        self.judged.as_ref().is_some_and(|file| self.verdict_on(&file.config) != file.verdict)
+    }
+
+    /// Returns the cluster's objections to `file`, as far as this node knows the cluster.
+    fn verdict_on(&self, file: &Config) -> Verdict {
+        let shared = &self.shared;
+        let own_limits = shared.epoch.borrow().as_ref().map(|epoch| epoch.limits);
+        let nodes = match shared.member_table() {
+            Some(member_table) => nodes_in_table(&member_table, file),
+            None => self.observations.nodes_for(file),
+        };
+        let limits = own_limits.or(self.observations.limits);
+        file.verdict(&KnownCluster { name: shared.known_cluster_name(file), limits, nodes })
     }
 
     /// Reads the configuration file, bypassing the cache that the nodes of this process share.
@@ -167,26 +225,45 @@ impl ConfigWatcher {
     async fn apply_or_reject_without_repeating(&mut self, found: FileText, known: Option<String>) {
         self.last_text.clone_from(&found);
         self.credential_error = None;
-        let parsed = found.and_then(|text| self.reloads.origin.parse(text));
-        let removing = parsed.as_ref().ok().filter(|new| self.is_this_node_removed_by(new));
-        self.shared.rejected_listing_without_me.send_replace(removing.map(Config::listing));
-        match parsed {
+        self.judged = None;
+        let mut listing_without_me = None;
+        match found.and_then(|text| self.reloads.origin.parse(text)) {
             Ok(new) => {
-                let with_members = member_table::applied(
-                    &new,
-                    self.shared.member_table_after_edits(&new).as_ref(),
-                );
-                // Record the file's changes of the members only if the file was accepted, or if it
-                // was rejected merely because it removes this machine.
-                if self.try_apply(&with_members, known).await
-                    || self.is_this_node_removed_by(&new) && gossip::seeds(&new).is_ok()
-                {
-                    self.shared.record_file_edits(&new);
+                if let Some(accepted) = self.judge(&new) {
+                    let is_removed = self.is_this_node_removed_by(&new);
+                    listing_without_me = is_removed.then(|| new.listing());
+                    // Record the file's changes of the members only if the file was applied, or if
+                    // it was rejected merely because it removes this machine.
+                    if self.try_apply(&accepted, known).await
+                        || is_removed && gossip::seeds(&new).is_ok()
+                    {
+                        self.shared.record_file_edits(&new);
+                    }
                 }
             }
             Err(errors) => self.report_rejection("invalid", &join_errors(&errors)),
         }
+        self.shared.rejected_listing_without_me.send_replace(listing_without_me);
         self.shared.access.set_pending_config_error(self.credential_error.clone());
+    }
+
+    /// Returns `file` combined with the cluster's table of machines. If the cluster objects to the
+    /// file, reports that and returns `None`.
+    fn judge(&mut self, file: &Config) -> Option<Config> {
+        let member_table = self.shared.member_table_after_edits(file);
+        let config = member_table::applied(file, member_table.as_ref());
+        let verdict = self.verdict_on(&config);
+        let objections = verdict.to_result();
+        self.judged = Some(JudgedFile { config: config.clone(), verdict });
+        let Err(errors) = objections else { return Some(config) };
+        let why = join_errors(&errors);
+        if file.text() == self.shared.config().text() {
+            let headline = "this node runs with a configuration that its cluster refuses";
+            self.publish_rejection("refused", headline, &why);
+        } else {
+            self.report_rejection("refused", &why);
+        }
+        None
     }
 
     /// Returns whether `new` configures the same cluster, but no longer lists this node.
@@ -199,30 +276,74 @@ impl ConfigWatcher {
     /// accepted it. `known` is a reason for rejection that was already reported, and is not
     /// reported again.
     async fn try_apply(&mut self, new: &Config, known: Option<String>) -> bool {
-        let running = self.shared.config();
-        let followed = self
-            .reloads
-            .origin
-            .identify(new)
-            .and_then(|identity| running.follow(new, &self.shared.me, &identity));
-        let followed = match followed {
-            Ok(followed) => followed,
+        let followed = match self.plan_change(new) {
+            Ok(Change::InPlace(followed)) => *followed,
+            Ok(Change::StartOver(new_me)) => {
+                self.start_over(new, &new_me, known).await;
+                return false;
+            }
             Err(errors) => {
                 self.report_rejection("refused", &join_errors(&errors));
                 return false;
             }
         };
+        let me = self.shared.me.clone();
+        let is_usable = self.check_usable(&followed.config, &me, known).await;
+        if is_usable {
+            self.apply(followed);
+        }
+        is_usable
+    }
+
+    /// Decides how this node follows `new`, to which the cluster has no objection.
+    fn plan_change(&self, new: &Config) -> Result<Change, ConfigErrors> {
+        let shared = &self.shared;
+        let me = &shared.me;
+        let running = shared.config();
+        let may_start_over = !shared.is_bound_to_cluster();
+        let new_me = self.reloads.origin.identify(new).or_else(|errors| {
+            // The names of a machine's nodes change when its number is corrected.
+            let machine = running.machine_of(&me.name).and_then(|own| new.machine(&own.name));
+            let renamed = machine.and_then(|machine| new.named(&machine.node_name(me.role)));
+            renamed.filter(|node| may_start_over && node.name != me.name).cloned().ok_or(errors)
+        })?;
+        if shared.must_start_over(new, &new_me) {
+            return Ok(Change::StartOver(new_me));
+        }
+        match running.follow_accepted(new, me, &new_me) {
+            Ok(followed) => Ok(Change::InPlace(Box::new(followed))),
+            Err(_) if may_start_over => Ok(Change::StartOver(new_me)),
+            Err(errors) => Err(errors),
+        }
+    }
+
+    /// Makes the process start again with the file `new`, which describes this node as `new_me`,
+    /// unless the node could not use that file.
+    async fn start_over(&mut self, new: &Config, new_me: &NodeConfig, known: Option<String>) {
+        if self.check_usable(new, new_me, known).await {
+            info!(kind = APPLIED_EVENT_KIND, "starting over with the corrected configuration");
+            self.shared.failed.fail(StartOver.into());
+        }
+    }
+
+    /// Returns whether the node `me` can use `config`, and otherwise reports why not. `known` is a
+    /// reason that was already reported, and is not reported again.
+    async fn check_usable(
+        &mut self,
+        config: &Config,
+        me: &NodeConfig,
+        known: Option<String>,
+    ) -> bool {
         // Parsing has checked neither the host names for gossip nor the credential files, so check
         // them here.
-        if let Err(error) = gossip::seeds(&followed.config) {
+        if let Err(error) = gossip::seeds(config) {
             self.report_rejection("invalid", &error.to_string());
             return false;
         }
-        self.credential_error = credential_error_of(&followed.config, &self.shared.me).await;
-        match &self.credential_error {
-            Some(_) if self.credential_error == known => {}
-            Some(why) => self.report_rejection("invalid", why),
-            None => self.apply(followed),
+        self.credential_error = credential_error_of(config, me).await;
+        if let Some(why) = self.credential_error.as_ref().filter(|why| known.as_ref() != Some(*why))
+        {
+            self.report_rejection("invalid", why);
         }
         self.credential_error.is_none()
     }
@@ -230,12 +351,17 @@ impl ConfigWatcher {
     /// Counts, publishes and logs that the changed configuration was rejected for the reason `why`.
     /// `result` is "invalid" or "refused".
     fn report_rejection(&self, result: &'static str, why: &str) {
+        let headline = format!("the changed configuration is {result}; the node keeps the old one");
+        self.publish_rejection(result, &headline, why);
+    }
+
+    /// Like [`Self::report_rejection`], but the log line begins with `headline`.
+    fn publish_rejection(&self, result: &'static str, headline: &str, why: &str) {
         self.shared.metrics.config_refused(result);
-        self.rejection_reason.send_replace(Some(why.to_owned()));
-        let text = format!("the changed configuration is {result}; the node keeps the old one: ");
+        self.shared.config_refusal.send_replace(Some(why.to_owned()));
         self.warn_and_record(
             if result == "invalid" { INVALID_EVENT_KIND } else { REFUSED_EVENT_KIND },
-            text + why,
+            format!("{headline}: {why}"),
         );
     }
 
@@ -244,7 +370,7 @@ impl ConfigWatcher {
     fn apply(&self, followed: Followed) {
         let Followed { config, taken, waiting, conflict } = followed;
         self.shared.metrics.config_applied(config.digest(), waiting.len());
-        self.rejection_reason.send_replace(None);
+        self.shared.config_refusal.send_replace(None);
         let shared = &self.shared;
         let log = &self.reloads.log;
         if config.log.level != shared.config().log.level && !log.set_level(config.log.level) {
@@ -284,6 +410,15 @@ impl ConfigWatcher {
         warn!(kind, "{text}");
         self.shared.ring.note(kind, None, text);
     }
+}
+
+/// Returns the nodes of the started machines in `member_table` whose names `file` lists. The table
+/// has its own rules for giving the ids of one machine to another.
+fn nodes_in_table(member_table: &LocalMemberTable, file: &Config) -> Vec<NodeIdentity> {
+    let started = member_table.table().entries.iter().filter(|entry| entry.has_started);
+    let machines: Vec<Machine> = started.map(|entry| entry.machine.clone()).collect();
+    let nodes = file.with_machines(&machines).nodes;
+    nodes.iter().filter(|node| file.named(&node.name).is_some()).map(NodeIdentity::from).collect()
 }
 
 /// Returns why the node cannot use the tokens, keys or certificates that `config` names, or `None`

@@ -90,6 +90,12 @@ pub struct Shared {
     /// The members that the configuration file lists. Only set if this node has rejected that file
     /// because the file no longer lists this node.
     pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,
+    /// Why this node has rejected the configuration file, or `None` if it has accepted the file.
+    #[doc(hidden)]
+    pub config_refusal: watch::Sender<Option<String>>,
+    /// The name of another cluster, if most acceptors of the configuration respond with that name.
+    /// Only kept up to date until this node has joined.
+    pub(super) other_cluster_name: Mutex<Option<String>>,
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
@@ -238,6 +244,7 @@ impl Shared {
     pub(super) fn adopt_epoch(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
         self.epoch.send_replace(Some(epoch.clone()));
+        self.neighbours.joining.set_joined();
         self.take_table(epoch);
         let Err(differences) = self.config().agrees_with(epoch) else { return };
         for difference in differences.iter() {

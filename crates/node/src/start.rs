@@ -155,6 +155,8 @@ impl PreparedNode {
             ports: Ports::default(),
             join_marker: OnceLock::new(),
             rejected_listing_without_me: watch::Sender::new(None),
+            config_refusal: watch::Sender::new(None),
+            other_cluster_name: Mutex::default(),
             member_table,
             life,
             names: known_names,

@@ -217,11 +217,13 @@ pub(super) async fn query_node(
             let mut state = NodeState::of(&reply);
             // A removed machine may still be running at the address of the machine that replaced
             // it.
-            if state.node_id.is_some_and(|id| id != target.id.get()) {
-                let failed = HealthCheck::failed(
-                    ADDRESS_CHECK_NAME,
-                    &format!("{} answers there", state.name),
-                );
+            if let Some(id) = state.node_id.filter(|id| *id != target.id.get()) {
+                let who = if state.name == target.name {
+                    format!("it runs there with the id {id} instead of {}", target.id)
+                } else {
+                    format!("{} answers there", state.name)
+                };
+                let failed = HealthCheck::failed(ADDRESS_CHECK_NAME, &who);
                 let result = Ok(NodeReport::new(
                     vec![failed],
                     None,

@@ -34,6 +34,8 @@ pub struct Brief {
     /// The ids of the learners that are members of the node's epoch. The cluster relies only on
     /// these learners to keep the data.
     pub counted_learners: Option<Vec<u64>>,
+    /// Why the node refuses its configuration file. Older nodes do not send this.
+    pub config_refusal: Option<String>,
     /// The change of members that a proposer's configuration file requests, and that the cluster
     /// has not applied yet.
     pub file: Option<PendingEdit>,

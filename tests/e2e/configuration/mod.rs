@@ -4,3 +4,4 @@ mod members;
 mod recorded_edits;
 mod reload;
 mod typos;
+mod verdicts;

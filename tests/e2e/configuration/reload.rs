@@ -36,8 +36,8 @@ fn newest(cluster: &Cluster, name: &str) -> u64 {
 }
 
 /// The value of a metric, by its name with labels.
-fn metric(cluster: &Cluster, name: &str, metric: &str) -> Option<f64> {
-    let text = cluster.node_caller(name).text("/metrics").unwrap();
+pub(super) fn metric(cluster: &Cluster, name: &str, metric: &str) -> Option<f64> {
+    let text = cluster.node_caller(name).text("/metrics").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
 }
@@ -81,7 +81,7 @@ fn list(config: &mut Config, name: &str, like: &str, (api_port, monitor_port): (
 }
 
 /// Writes the file over itself.
-fn rewrite(cluster: &Cluster, change: impl FnOnce(&mut Config)) {
+pub(super) fn rewrite(cluster: &Cluster, change: impl FnOnce(&mut Config)) {
     fs::write(cluster.config_file(), changed(cluster, change)).unwrap();
 }
 

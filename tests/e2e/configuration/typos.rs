@@ -17,7 +17,7 @@ fn a_wrong_edit_stops_no_command_beside_a_node() {
         (good.replace("heartbeat_ms", "hartbeat_ms"), "did you mean `heartbeat_ms`"),
         (format!("{good}\t["), "this is not valid YAML"),
         (good.replace("name: paxos", "name: pxaos"), "fixed when the cluster was formed"),
-        (good.replace("name: client1", "name: clinet1"), "lists no node"),
+        (good.replace("name: client1", "name: clinet1"), "client1 again"),
     ] {
         assert_ne!(text, good);
         fs::write(&file, text).unwrap();

@@ -136,11 +136,13 @@ impl AdminService {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let files = shared.disk.report().clone();
         let backlog_ms = shared.metrics.backlog().borrow().map(ms);
+        let config_refusal = shared.config_refusal.borrow().clone();
         Some(Brief {
             node_id: Some(shared.me.id.get()),
             name: shared.me.name.clone(),
             format_version_max: Some(FormatVersion::NEWEST.get()),
             has_etcd_flags: Some(shared.config().is_from_flags()),
+            config_refusal,
             file: pending_edit,
             table: report::table(shared),
             is_removed: Some(shared.life.refusal() == Some(ServiceRefusal::Removed)),

@@ -25,6 +25,10 @@ const NOT_YET_A_MEMBER_REASON: &str = "\
 const CANNOT_CATCH_UP_REASON: &str =
     "it lacks writes that only other learners have, and none sends them";
 
+/// The reason that the readiness check gives for a client node that has never joined its cluster.
+const NOT_JOINED_REASON: &str = "\
+    the cluster is not formed, or none of its nodes has accepted this one; `paxosd why` says more";
+
 /// The result of one health check. `detail` explains a failure.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct HealthCheck {
@@ -76,6 +80,13 @@ impl AdminService {
     /// Returns a failed check if this machine refuses callers, for example after its removal.
     fn failed_membership_check(&self) -> Option<HealthCheck> {
         Some(HealthCheck::failed("member", self.shared.life.refusal()?.reason()))
+    }
+
+    /// Returns a failed check if this client node has not joined its cluster since it started. The
+    /// other roles have the check `epoch` for that.
+    fn failed_joining_check(&self) -> Option<HealthCheck> {
+        let has_never_joined = self.shared.me.role == Role::Client && !self.shared.has_joined();
+        has_never_joined.then(|| HealthCheck::failed("joined", NOT_JOINED_REASON))
     }
 
     /// Returns a failed check if the disk hangs or is read-only. `/readyz` omits this check,
@@ -140,6 +151,7 @@ impl AdminService {
         let mut checks = self.role_health_checks().await;
         checks.extend(self.failed_membership_check());
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
+        checks.extend(self.failed_joining_check());
         if Query::of(request.uri()).flag("connected", false)? {
             checks.push(if self.shared.is_cut_off() {
                 HealthCheck::failed("connected", "this node reaches no leader that can write")

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::Context;
 use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 use paxosd_core::types::Role;
-use paxosd_node::{HugePages, telemetry};
+use paxosd_node::{HugePages, StartOver, telemetry};
 
 use crate::args::RunArgs;
 use crate::connect::config::{config_file, named_machine_and_env};
 use crate::output::exit::{Exit, Failure};
-use crate::process::die_with_parent;
+use crate::process::{die_with_parent, start_over};
 use crate::services::start;
 
 /// The log target of this module. It differs from the module path, because users name it in their
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let outcome = paxosd_api::daemon::run_blocking(config, nodes, log, huge_pages);
     drop(last_lines);
     outcome.map_err(|error| {
-        let failure = Failure::from(error);
+        let failure = if error.is::<StartOver>() { start_over() } else { Failure::from(error) };
         force_exit_after_timeout(failure.exit);
         failure
     })

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::table::{Entry, NodeTable};
-use super::{Effect, Gossip, Member, State};
+use super::{Effect, Gossip, Member, NodeStatus, State};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, NodeId};
 
@@ -43,7 +43,33 @@ impl Admitted {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EpochMemberIds(u128);
 
+/// The epoch that a node has published by gossip.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublishedEpoch {
+    /// The number of the epoch.
+    pub number: u64,
+    /// The acceptors and learners of the epoch.
+    pub members: BTreeSet<NodeId>,
+}
+
+impl NodeStatus {
+    /// Returns the epoch that this node has published. Only acceptors and learners publish one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn epoch_members(&self) -> Option<PublishedEpoch> {
+        let (number, ids) = EpochMemberIds::parse(self.metadata.get(EPOCH_MEMBERS_METADATA_KEY)?)?;
+        Some(PublishedEpoch { number, members: ids.iter().collect() })
+    }
+}
+
 impl EpochMemberIds {
+    /// Parses the value that [`Gossip::set_epoch`] publishes into the epoch's number and members.
+    fn parse(text: &str) -> Option<(u64, Self)> {
+        let (number, bits) = text.split_once(' ')?;
+        Some((number.parse().ok()?, Self(u128::from_str_radix(bits, 16).ok()?)))
+    }
+
     const fn contains(self, node: NodeId) -> bool {
         self.0 >> node.get() & 1 == 1
     }
@@ -114,12 +140,7 @@ impl Gossip {
             return None;
         }
         let published = |entry: &Entry| {
-            let (number, bits) =
-                entry.metadata.get(EPOCH_MEMBERS_METADATA_KEY)?.value.split_once(' ')?;
-            Some((
-                number.parse::<u64>().ok()?,
-                EpochMemberIds(u128::from_str_radix(bits, 16).ok()?),
-            ))
+            EpochMemberIds::parse(&entry.metadata.get(EPOCH_MEMBERS_METADATA_KEY)?.value)
         };
         let listed =
             self.table.entries().filter(|entry| entry.is_configured && entry.state != State::Dead);

@@ -44,6 +44,8 @@ use rand_chacha::ChaCha8Rng;
 use crate::types::{Instant, NodeId, Role};
 
 pub use admission::Admitted;
+#[doc(hidden)]
+pub use admission::PublishedEpoch;
 pub use config::{
     GossipConfig, METADATA_KEY_BYTES_MAX, METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, NUMBER_MAX,
 };

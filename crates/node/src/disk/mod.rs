@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use paxosd_core::types::locks::Mutex;
-use paxosd_storage::{Directory, Identity, is_full};
+use paxosd_storage::{Directory, DiskError, Identity, clear_if_unused, is_full};
 use paxosd_survey::files::FileReport;
 use tokio::sync::Notify;
 use tracing::{info, warn};
@@ -57,8 +57,15 @@ pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
     let config = shared.config();
     let me = &shared.me;
     let identity = Identity { cluster: config.cluster.name.clone(), node: me.id, role: me.role };
-    let opened =
-        retry_while_disk_full(|| Directory::open_repairing(&config.node_dir(me), &identity));
+    let path = config.node_dir(me);
+    let open = || retry_while_disk_full(|| Directory::open_repairing(&path, &identity));
+    let opened = match open() {
+        Err(DiskError::Mismatch { found, .. }) if clear_if_unused(&path)? => {
+            info!("the directory was created for {found}, which has never joined; it starts anew");
+            open()
+        }
+        opened => opened,
+    };
     let (directory, was_damaged) =
         opened.with_context(|| format!("open the {}'s directory", me.role))?;
     if was_damaged {

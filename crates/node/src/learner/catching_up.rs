@@ -11,7 +11,7 @@ use paxosd_core::paxos::learner::Learner;
 use tracing::warn;
 
 /// The name of the marker file. The file is empty, and older binaries ignore it.
-const MARKER_FILE_NAME: &str = "catching-up";
+const MARKER_FILE_NAME: &str = paxosd_storage::CATCHING_UP_FILE;
 
 /// The path of an existing marker file, which records that a new learner has not caught up yet.
 #[derive(Debug)]

@@ -57,6 +57,9 @@ pub(super) fn open_log(
     for file in log.condition().damaged {
         disk::report_damage(shared, format!("{file} is damaged or missing"));
     }
+    if kept.state.is_some() {
+        shared.neighbours.joining.set_has_learner_data();
+    }
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
         shared.adopt_epoch(epoch);
     }

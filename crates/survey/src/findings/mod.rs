@@ -262,6 +262,7 @@ impl ClusterView<'_> {
         self.check_network(&mut found);
         self.check_removed_machines(&mut found);
         self.check_survey_on_removed_machine(&mut found);
+        self.check_cluster_name(&mut found);
         found
     }
 

@@ -57,6 +57,9 @@ impl ClusterView<'_> {
                     let mut advice = format!("Correct the address of {name} in the configuration.");
                     if is_in_same_named_cluster(node) {
                         advice += " If the cluster was restored or formed again, restart the node.";
+                    } else {
+                        advice += " If the address is right, correct `cluster.name` in that \
+                                   node's file.";
                     }
                     found.confirmed.push(finding(Kind::OtherCluster, &[node], text, advice));
                 }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_core::types::Role;
+use paxosd_http::OtherCluster;
+
 use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{NodeReport, QueriedNode};
-use crate::cluster::Finding;
+use crate::ask::{NodeReport, QueriedNode, QueryFailure};
+use crate::cluster::{Finding, Severity};
 
 /// A node is reported if it restarts at least this often within ten minutes. Fewer restarts are
 /// normal, for example during an upgrade.
@@ -62,11 +65,37 @@ impl ClusterView<'_> {
             singular_or_plural(&nodes, "has", "have"),
             singular_or_plural(&nodes, "runs", "run"),
         );
-        let advice = format!(
-            "`paxosd logs {}` says why. Correct the file, or undo the change.",
-            first.target.name
-        );
+        let reasons = || nodes.iter().filter_map(|node| node.state()?.config_refusal.as_ref());
+        let most_common =
+            reasons().max_by_key(|reason| reasons().filter(|other| other == reason).count());
+        let cause = match most_common {
+            Some(reason) => format!("The reason is: {reason}."),
+            None => format!("`paxosd logs {}` says why.", first.target.name),
+        };
+        let advice = format!("{cause} Correct the file, or undo the change.");
         Some(finding(Kind::ConfigRefused, &nodes, text, advice))
+    }
+
+    /// Replaces all findings if most acceptors respond with the same other cluster name. The other
+    /// findings would then describe the file of the one who asks, and not a cluster.
+    pub(super) fn check_cluster_name(&self, found: &mut Findings) {
+        let others = self.with_role(Role::Acceptor).filter_map(other_cluster_of);
+        let total = self.with_role(Role::Acceptor).count();
+        let Some(name) = OtherCluster::name_of_majority(others, total) else { return };
+        let nodes: Vec<&QueriedNode> =
+            self.nodes.iter().filter(|node| other_cluster_of(node).is_some()).collect();
+        let text = format!(
+            "The nodes at the configured addresses belong to cluster `{name}`, but the \
+             configuration says `{}`.",
+            self.plan.cluster
+        );
+        let advice = format!(
+            "If you mean that cluster, write {name} as `cluster.name`: the name of a cluster never \
+             changes. Otherwise correct the addresses."
+        );
+        let wrong_name = finding(Kind::OtherCluster, &nodes, text, advice);
+        found.confirmed = vec![Finding { severity: Severity::Error, ..wrong_name }];
+        found.tentative.clear();
     }
 
     fn config_needs_restart_finding(&self) -> Option<Finding> {
@@ -131,6 +160,11 @@ impl ClusterView<'_> {
         let nodes: Vec<&QueriedNode> = nodes.map(|(node, _)| node).collect();
         (!nodes.is_empty()).then_some(nodes)
     }
+}
+
+/// Returns how the cluster of `node` differs, if a node of another cluster responds at its address.
+const fn other_cluster_of(node: &QueriedNode) -> Option<&OtherCluster> {
+    if let Err(QueryFailure::Foreign(other)) = &node.result { Some(other) } else { None }
 }
 
 /// Returns a key by which newer binaries sort higher: the format version, and then the version

@@ -356,6 +356,18 @@ fn a_disk_is_slow_when_most_of_its_syncs_are() {
 }
 
 #[test]
+fn a_wrong_cluster_name_is_the_only_finding() {
+    let other = OtherCluster::Name { found: "y".to_owned(), wanted: "x".to_owned() };
+    let mut nodes = healthy();
+    for node in &mut nodes {
+        node.result = Err(QueryFailure::Foreign(other.clone()));
+    }
+    let finding = only(&nodes);
+    assert_eq!(finding.severity, Severity::Error);
+    assert!(finding.advice.contains("write y as `cluster.name`"), "{}", finding.advice);
+}
+
+#[test]
 fn an_address_of_another_cluster_is_to_be_corrected() {
     let other = OtherCluster::Name { found: "y".to_owned(), wanted: "x".to_owned() };
     let nodes = with(healthy(), "client2", |node| node.result = Err(QueryFailure::Foreign(other)));

@@ -2,7 +2,7 @@
 
 pub(crate) mod machines;
 
-use paxosd_config::{Config, Env, NodeConfig, variable};
+use paxosd_config::{Config, Env, KnownCluster, NodeConfig, NodeIdentity, variable};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::HttpClient;
 use paxosd_node::clock::rfc3339;
@@ -50,6 +50,14 @@ async fn node_report_or_own_survey(nodes: &Nodes, env: &Env) -> Result<Cluster, 
                 Some(reported) if reported.machines_in_log => {
                     plan.nodes.retain(|target| {
                         reported.nodes.iter().any(|node| node.name == target.name)
+                    });
+                    plan.machines.clear();
+                    (Some(reported), plan)
+                }
+                // The nodes refuse the user's file, so it says nothing about the cluster.
+                Some(reported) if refuses_nodes_of(&reported, config) => {
+                    plan.nodes.retain(|target| {
+                        config.node(target.id).is_some_and(|node| has_node(&reported, node))
                     });
                     plan.machines.clear();
                     (Some(reported), plan)
@@ -203,17 +211,23 @@ async fn request_report(
     // A machine that was removed from the cluster may still respond, with an outdated report. So
     // keep querying nodes until a report looks up to date.
     let is_enough = |report: &Cluster| {
-        if report.machines_in_log { report.can_write } else { lists_all_nodes(report, config) }
+        if report.machines_in_log || refuses_nodes_of(report, config) {
+            return report.can_write;
+        }
+        // A node that has started with a refused file reports on the wrong nodes.
+        let is_doubtful = !report.can_write && has_finding(report, Kind::ConfigRefused);
+        lists_all_nodes(report, config) && !is_doubtful
     };
     let mut answers = ReportResponses::collect(&nodes.client, monitors, is_enough).await;
     let Some((_, mut cluster)) = answers.reports.pop() else {
         return answers.refusal.map_or(Ok(None), Err);
     };
+    let needs_same_name = cluster.machines_in_log || refuses_nodes_of(&cluster, config);
     for node in &mut cluster.nodes {
         // The report has the addresses that the nodes use among themselves, which may not work from
         // here. Prefer the addresses in the configuration file.
         if let Some(known) = config.nodes.iter().find(|known| {
-            known.id.get() == node.id && (known.name == node.name || !cluster.machines_in_log)
+            known.id.get() == node.id && (known.name == node.name || !needs_same_name)
         }) {
             let known = Target::listed(config, known);
             node.api = known.url(&known.api);
@@ -227,6 +241,18 @@ async fn request_report(
 /// file.
 fn lists_all_nodes(cluster: &Cluster, config: &Config) -> bool {
     !cluster.nodes.is_empty() && config.nodes.iter().all(|node| has_node(cluster, node))
+}
+
+/// Whether the nodes of `cluster` refuse a file, and `config` changes one of their names, ids or
+/// roles.
+fn refuses_nodes_of(cluster: &Cluster, config: &Config) -> bool {
+    let identity = |node: &Node| {
+        let id = NodeId::new(node.id.into()).ok()?;
+        Some(NodeIdentity { name: node.name.clone(), id, role: node.role })
+    };
+    let nodes = cluster.nodes.iter().filter_map(identity).collect();
+    let known = KnownCluster { nodes, ..KnownCluster::default() };
+    has_finding(cluster, Kind::ConfigRefused) && config.verdict(&known).to_result().is_err()
 }
 
 fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
@@ -305,7 +331,8 @@ pub(crate) fn describe_foreign_nodes(cluster: &Cluster) -> Option<String> {
         format!("{} {}.\n", node.name, printable(reason))
     };
     let lines: String = foreign_nodes.map(line).collect();
-    let advice = "Correct the addresses in the configuration, or name another file.";
+    let advice =
+        "Correct the addresses or `cluster.name` in the configuration, or name another file.";
     (!lines.is_empty()).then(|| format!("{lines}{advice}"))
 }
 
