@@ -28,8 +28,9 @@ impl ClusterView<'_> {
         );
         let advice = format!(
             "Start the machines that have the data. If the file lacks them, list them again on all \
-             machines until the new ones are members. If the data is lost, restore a backup. For \
-             an empty cluster, delete {marker} and its like on the other machines, and restart."
+             machines until the new ones are members. If the data is lost, restore a backup; \
+             after `paxosd init --restore`, that step is still missing. For an empty cluster, \
+             delete {marker} and its like on the other machines, and restart."
         );
         Some(finding(Kind::NotFormed, &nodes, text, advice))
     }

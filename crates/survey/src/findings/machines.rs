@@ -103,7 +103,10 @@ impl ClusterView<'_> {
         } else {
             "the same file as the newest machine"
         };
-        format!("Check the network. If this lasts 30 seconds, give {names} {list}, and restart it.")
+        format!(
+            "Check the network. If this lasts 30 seconds, give {names} {list}, and restart it. If \
+             no member has data, restore a backup on one of them."
+        )
     }
 
     /// Returns whether `paxosd init` has already prepared a replacement for `machine`. The state of

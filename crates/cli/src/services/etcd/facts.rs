@@ -12,7 +12,8 @@ use crate::output::exit::{Exit, Failure};
 
 /// The hint for a member that may not start because it has no data.
 const NO_DATA_HINT: &str = "check --data-dir. If the cluster has grown, list today's members in \
-    --initial-cluster, and copy node.key from one of them";
+    --initial-cluster, and copy node.key from one of them. With the flags of `paxosd init \
+    --restore`, restore the backup first";
 
 /// Returns the two inputs of the start decision: the state of the data directory, and what the
 /// flags request. Call this before `Members::apply_changed_addresses`, while `members` still has

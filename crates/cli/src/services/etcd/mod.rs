@@ -29,7 +29,7 @@ mod urls;
 use std::fs::{self, File};
 
 use paxosd_config::{Config, Env, MachineConfig};
-use paxosd_core::paxos::machines::{Peers, Start};
+use paxosd_core::paxos::machines::{Peers, Start, StartRefusal};
 
 use self::directory::DataDir;
 pub(crate) use self::flags::Flags;
@@ -114,6 +114,8 @@ fn decide_start(
     members.apply_changed_addresses(flags)?;
     match start::decide_start_querying_peers(directory, order, || query_peers(flags, &mut members))?
     {
+        // A restore needs the configuration before the member has data.
+        Start::Refuse(StartRefusal::NobodyToAsk) if flags.is_on("print-config") => {}
         Start::Refuse(why) => return Err(facts::start_refusal_failure(why, &members, dir)),
         Start::Join => flags.override_value("initial-cluster-state", "existing".to_owned()),
         Start::Ask | Start::Form | Start::Resume => {}
@@ -205,7 +207,7 @@ fn flags_to_config_yaml(
     document.set("cluster", "name", members.cluster_name());
     if flags.joins_existing_cluster()? && flags.is_on("print-config") {
         let marker = Config::join_marker_name(&members.own_machine_name());
-        flags.add_warning(format!("for the state `existing`, create {marker} beside this file"));
+        flags.add_warning(format!("if `paxosd run` will use this file, create {marker} beside it"));
     } else if flags.joins_existing_cluster()? {
         // With `--initial-cluster-state existing`, the operator confirms that the data directory is
         // empty on purpose, and not because a mount has failed. So let an acceptor with an empty

@@ -7,8 +7,8 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::token;
 
 /// Returns instructions with the flags for each member in `list`, which has the format of
-/// `--initial-cluster`. Only the first member gets the state `new`. The others join it, so they
-/// cannot form an empty cluster.
+/// `--initial-cluster`. All members get the state `existing`. The restored member starts with its
+/// data and the others join it, so without a restore no member forms an empty cluster.
 pub(crate) fn restored_member_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
     let token = token::generate_secret();
     let mut lines = vec![
@@ -26,10 +26,9 @@ pub(crate) fn restored_member_flags(list: &str, is_drill: bool) -> Result<String
         if members.iter().any(|it| it.0 == name || it.1 == url) {
             return Err(wrong("has the name or the URL of another member"));
         }
-        let state = if members.is_empty() { "new" } else { "existing" };
         lines.push(format!(
             "\n{name}:\n  --name={name} --initial-advertise-peer-urls={url}\n  \
-             --initial-cluster={list}\n  --initial-cluster-state={state}\n  \
+             --initial-cluster={list}\n  --initial-cluster-state=existing\n  \
              --initial-cluster-token={token}"
         ));
         members.push((name, url));
@@ -40,7 +39,8 @@ pub(crate) fn restored_member_flags(list: &str, is_drill: bool) -> Result<String
         ));
     }
     lines.push(String::from(
-        "\nRestore on the first member, and then start all. Line 2 of the file has its NAME.\n  \
+        "\nWith these flags, no member forms an empty cluster. Restore on the first member,\nand \
+         then start all. Line 2 of the file has its NAME.\n  \
          paxosd etcd FLAGS --print-config > member.yaml\n  \
          paxosd restore BACKUP --skip-to auto --config member.yaml --name NAME",
     ));

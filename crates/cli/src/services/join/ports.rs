@@ -160,7 +160,10 @@ impl Service for WaitingPortService {
             _ => Err(Problem::unavailable(WAITING_TO_JOIN_TITLE, Duration::from_secs(1))
                 .member("joining", true)
                 .detail(self.wait_message())
-                .hint("start the other members, or correct their addresses on this machine")),
+                .hint(
+                    "start the other members, or correct their addresses on this machine; if no \
+                     member has data, restore a backup on one of them",
+                )),
         };
         result.unwrap_or_else(Problem::into_response)
     }
