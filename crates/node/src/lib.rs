@@ -49,6 +49,8 @@ pub mod proposer;
 #[doc(hidden)]
 pub mod readiness;
 pub mod reload;
+#[doc(hidden)]
+pub mod restore_notes;
 pub mod ring;
 mod roles;
 pub mod shared;

@@ -87,6 +87,9 @@ pub struct Shared {
     /// that file, the learner could help to form a new, empty cluster.
     #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
+    /// What a learner knows about earlier restores on its machine.
+    #[doc(hidden)]
+    pub restore_notes: OnceLock<crate::restore_notes::RestoreNotes>,
     /// The members that the configuration file lists. Only set if this node has rejected that file
     /// because the file no longer lists this node.
     pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,

@@ -154,6 +154,7 @@ impl PreparedNode {
             disk: Disk::default(),
             ports: Ports::default(),
             join_marker: OnceLock::new(),
+            restore_notes: OnceLock::new(),
             rejected_listing_without_me: watch::Sender::new(None),
             config_refusal: watch::Sender::new(None),
             other_cluster_name: Mutex::default(),

@@ -32,6 +32,8 @@ mod quarantine;
 mod reader;
 mod recover;
 mod restore;
+#[doc(hidden)]
+pub mod restore_notes;
 mod scan;
 mod segments;
 mod snapshots;

@@ -81,6 +81,14 @@ pub struct Brief {
     /// The path of the marker file that makes a learner wait to join an existing cluster, instead
     /// of forming a new, empty one.
     pub join_marker: Option<String>,
+    /// The path of the file which records that a learner has started without data after a failed
+    /// restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_restore: Option<String>,
+    /// The backup and the options with which a learner was restored, each by its name. Only set if
+    /// the learner has started before its cluster had formed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub restored_with: BTreeMap<String, String>,
     /// Whether an epoch has removed the node's machine from the cluster.
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.

@@ -287,6 +287,8 @@ impl AdminService {
                 let learner = self.roles.learner.as_ref()?;
                 let not_serving_because = learner.fault.borrow().clone();
                 let is_stranded = *learner.stranded.borrow();
+                let notes = self.shared.restore_notes.get();
+                let failed_restore = notes.and_then(|notes| Some(notes.failure()?.display()));
                 Brief {
                     seen_slot: Some(status.highest_seen.get()),
                     chosen_slot: Some(status.highest_seen.get()),
@@ -300,6 +302,8 @@ impl AdminService {
                         .join_marker
                         .get()
                         .map(|path| path.display().to_string()),
+                    failed_restore: failed_restore.map(|path| path.to_string()),
+                    restored_with: notes.map(|notes| notes.inputs.clone()).unwrap_or_default(),
                     ..self.brief_with_membership()
                 }
             }

@@ -75,6 +75,10 @@ export const FINDINGS = {
             "junte os diretórios que restam em DIR. Então `paxosd recover DIR --name LEARNER` " +
             "começa um cluster novo com os dados deles.",
     ],
+    restore_failed: (nodes) => [
+        `Uma restauração falhou, e depois ${all(nodes)} ${fits(nodes, "iniciou", "iniciaram")} sem dados.`,
+        "O cluster pode estar vazio e sem os seus usuários. `paxosd why` diz o que fazer.",
+    ],
     mixed_directories: (nodes) => [
         `Os diretórios de dois clusters estão misturados: ${all(nodes)} ` +
             `${fits(nodes, "tem", "têm")} os dados de outro cluster.`,

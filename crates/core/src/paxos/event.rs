@@ -501,8 +501,9 @@ impl fmt::Display for Description<'_> {
             ),
             Event::RestoredUnlike { learner } => write!(
                 f,
-                "{} was restored from another backup than this cluster; delete its directory, and \
-                 it gets everything from the other learners",
+                "{} was restored from another backup than this cluster, or with other options such \
+                 as --skip-to; delete its directory, and it gets everything from the other \
+                 learners",
                 self.node_name("learner", learner.node())
             ),
             Event::NotMember { acceptor } => write!(

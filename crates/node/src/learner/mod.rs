@@ -455,6 +455,9 @@ impl Task {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
                     self.epoch = Some(epoch.id());
                     self.shared.adopt_epoch(&epoch);
+                    if let Some(notes) = self.shared.restore_notes.get() {
+                        notes.on_epoch(&epoch);
+                    }
                     self.log_writer.send(LogWrite::Epoch(epoch)).await;
                 }
                 Effect::Deliver(mut delivered) => {
@@ -494,9 +497,9 @@ impl Task {
                     self.published.fault.send_replace(Some(why));
                 }
                 Effect::Foreign => {
-                    let why = "it was restored from another backup than this cluster; delete its \
-                               directory and restart it, and it gets everything from the other \
-                               learners";
+                    let why = "it was restored from another backup than this cluster, or with \
+                               other options such as --skip-to; delete its directory and restart \
+                               it, and it gets everything from the other learners";
                     self.published.fault.send_replace(Some(why.to_owned()));
                 }
             }

@@ -9,6 +9,7 @@ use tracing::info;
 
 use super::catching_up::CatchUpMarker;
 use super::start::settings_of;
+use crate::restore_notes::RestoreNotes;
 use crate::{Shared, disk};
 
 /// The state that the learner's task receives from a newly opened log.
@@ -63,6 +64,10 @@ pub(super) fn open_log(
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
         shared.adopt_epoch(epoch);
     }
+    shared.restore_notes.get_or_init(|| {
+        let stored = kept.state.as_ref().map(|(epoch, _)| epoch);
+        RestoreNotes::load(&config.data_dir, directory.path(), stored)
+    });
     let settings = LearnerConfig {
         me: LearnerId(shared.me.id),
         cluster: config.cluster.name.clone(),

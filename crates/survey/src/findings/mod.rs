@@ -6,6 +6,7 @@
 //!
 //! - `writes`: problems that stop writes or reads, or soon will.
 //! - `directories`: lost data, and directories of two different clusters.
+//! - `restores`: a failed restore, and learners that were restored differently.
 //! - `damage`: damaged files and lost values.
 //! - `copies`: too few learners count as copies of the data.
 //! - `nodes`: problems of single nodes.
@@ -36,6 +37,7 @@ mod machines;
 mod network;
 mod nodes;
 mod promise;
+mod restores;
 mod setup;
 mod space;
 mod table;
@@ -243,6 +245,7 @@ impl ClusterView<'_> {
     pub(super) fn findings(&self) -> Findings {
         let mut found = Findings::default();
         self.check_write_blockers(&mut found);
+        found.confirmed.extend(self.failed_restore_finding());
         self.check_write_risks(&mut found);
         self.check_unhealthy_nodes(&mut found);
         self.check_slow_nodes(&mut found);

@@ -118,7 +118,9 @@ impl ClusterView<'_> {
         if has_voter || self.has_cluster_ever_formed() || !self.voting_acceptors().any(is_new) {
             return None;
         }
-        if let Some(finding) = self.cluster_not_found_finding() {
+        if let Some(finding) =
+            self.restores_differ_finding().or_else(|| self.cluster_not_found_finding())
+        {
             return Some(finding);
         }
         let mut missing: Vec<&QueriedNode> =
@@ -131,7 +133,8 @@ impl ClusterView<'_> {
                 "The new cluster does not work yet, although all acceptors and learners run.";
             let advice = "A proposer must reach all of them. If this lasts, `paxosd logs` shows \
                           what the proposers wait for. After a restore on each machine, all must \
-                          have the same snapshot.";
+                          have the same backup and the same options, such as the number of \
+                          --skip-to.";
             return Some(finding(Kind::NotFormed, &[], text.to_owned(), advice));
         }
         let text = format!(

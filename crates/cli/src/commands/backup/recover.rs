@@ -29,7 +29,7 @@ const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the m
 
 /// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
-    let mut founder = FoundingLearner::of(&args.founder, env)?;
+    let mut founder = FoundingLearner::begin(&args.founder, env)?;
     // `--skip-to` leaves a gap in the indices of the list of values. Values that survive only on
     // acceptors must come after that gap, so `Survivors::find` inserts the gap. Take the option out
     // of `founder`, which would otherwise insert the gap again.

@@ -15,7 +15,7 @@ use crate::services::restore::{FoundingLearner, etcd, machines};
 
 /// Restores `args.file`, after detecting whether it is an archive, a snapshot of etcd or a backup.
 pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
-    let founder = FoundingLearner::of(&args.founder, env)?;
+    let founder = FoundingLearner::begin(&args.founder, env)?;
     if is_archive(&args.file) {
         return restore_archive(args, &founder, env);
     }

@@ -15,9 +15,10 @@ use paxosd_core::kv::Store;
 use paxosd_core::kv::users::Table;
 use paxosd_core::paxos::state_machine::Jump;
 use paxosd_core::types::{Epoch, Index, Revision, Role};
+use paxosd_storage::restore_notes::{self, RestoreInputs};
 use paxosd_storage::{
-    Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
-    member_table, restore_directory,
+    Backup, BackupError, Contents, Continuation, Identity, RestoreError, begin_restore,
+    check_target, member_table, restore_directory,
 };
 
 pub(crate) use self::etcd::restore_snapshot_quietly;
@@ -45,6 +46,8 @@ pub(crate) struct FoundingLearner {
     pub(crate) continuation: Continuation,
     /// The value of `--above`: the highest key revision that callers of the old cluster have seen.
     highest_revision_seen: Option<Revision>,
+    /// The options that must be the same if several learners are restored, for `paxosd why`.
+    options: RestoreInputs,
     /// The configuration of the new cluster.
     pub(crate) config: Config,
 }
@@ -52,8 +55,22 @@ pub(crate) struct FoundingLearner {
 impl FoundingLearner {
     /// Finds the learner that `args` name in the configuration of the new cluster.
     pub(crate) fn of(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
-        let file = config_file(args.config.as_deref(), env);
-        let config = Config::load(&file, env)?;
+        Self::in_config(Config::load(&config_file(args.config.as_deref(), env), env)?, args, env)
+    }
+
+    /// Like `of`, but first records the attempt. If the restore fails from here on, and the nodes
+    /// then start without data, their log and `paxosd why` warn.
+    pub(crate) fn begin(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
+        let config = Config::load(&config_file(args.config.as_deref(), env), env)?;
+        let is_empty = |node| check_target(&config.node_dir(node), Index::ZERO, None).is_ok();
+        if config.with_role(Role::Learner).all(is_empty) {
+            // If the note cannot be written, the restore fails too, with a more useful error.
+            drop(restore_notes::record_attempt(&config.data_dir));
+        }
+        Self::in_config(config, args, env)
+    }
+
+    fn in_config(config: Config, args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
         let node = match named_machine_and_env(&config, args.name.as_deref(), env) {
             Some((machine, env)) => {
                 config.identify(Some(&machine.node_name(Role::Learner)), &env)?
@@ -78,6 +95,7 @@ impl FoundingLearner {
                 keeps_revisions: args.keep_revisions,
             },
             highest_revision_seen: args.above.map(Revision::new),
+            options: describe_options(args),
             config,
         })
     }
@@ -200,6 +218,9 @@ impl FoundingLearner {
         backup: Backup<R>,
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<Store, Failure> {
+        let Contents { slot, hash, .. } = backup.contents();
+        let mut inputs = self.options.clone();
+        inputs.insert("the data".to_owned(), format!("slot {slot} with the hash {hash:032x}"));
         let restored = with_progress("writing the directory", None, || {
             restore_directory(
                 &self.node_dir,
@@ -210,6 +231,9 @@ impl FoundingLearner {
             )
         });
         let keys = restored.map_err(|error| restore_failure(error, broken))?;
+        restore_notes::clear_failure(&self.config.data_dir).map_err(anyhow::Error::new)?;
+        // The inputs only improve a diagnosis, so a full disk must not fail a finished restore.
+        drop(restore_notes::store_inputs(&self.node_dir, &inputs));
         // Delete the local copy of the old table of machines, because the new cluster takes its
         // machines from its configuration file.
         if let Some(machine) = self.config.machine_of(&self.name) {
@@ -241,6 +265,20 @@ impl FoundingLearner {
              revocations and changes of passwords; `paxosd users list` shows the users.",
         )
     }
+}
+
+/// Returns the options in `args` that affect the restored state, each with its value as text.
+fn describe_options(args: &FounderArgs) -> RestoreInputs {
+    let number = |value: Option<u64>| value.map(|number| number.to_string());
+    let options = [
+        ("--skip-to", number(args.skip_to)),
+        ("--above", number(args.above)),
+        ("--keep-revisions", args.keep_revisions.then(|| "set".to_owned())),
+    ];
+    let entry = |(name, value): (&str, Option<String>)| {
+        (name.to_owned(), value.unwrap_or_else(|| "not set".to_owned()))
+    };
+    options.map(entry).into()
 }
 
 fn restore_failure(error: RestoreError, broken: impl Fn(BackupError) -> Failure) -> Failure {
