@@ -116,3 +116,15 @@ on machine4 "${restore/NAME/machine4}" >/dev/null
 for machine in machine{4..6}; do on "$machine" "systemctl start paxosd@$machine"; done
 says 'paxosd keys get hello' archive
 say "the unit of the archiver has stored what a restore brings back"
+
+admin 'paxosd backup monday.backup; paxosd keys put hello lost; paxosd init --restore' >/dev/null
+bring ./monday.backup machine4
+restore='sudo paxosd restore monday.backup --install machine4'
+is_shown "$restore"
+for machine in machine{4..6}; do
+    bring "paxosd-cluster/$machine" "$machine"
+    on "$machine" "${restore/machine4/$machine}" >/dev/null
+done
+for machine in machine{4..6}; do on "$machine" "systemctl enable --now paxosd@$machine"; done
+says 'paxosd keys get hello' archive
+say "one command on each running machine has restored a backup"

@@ -27,6 +27,7 @@ mod identity;
 mod incoming;
 #[doc(hidden)]
 pub mod member_table;
+mod old_data;
 mod parallel_decode;
 mod quarantine;
 mod reader;
@@ -55,6 +56,8 @@ pub use error::is_full;
 pub use identity::Identity;
 #[doc(hidden)]
 pub use incoming::Incoming;
+#[doc(hidden)]
+pub use old_data::OldData;
 pub use paxosd_core::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,

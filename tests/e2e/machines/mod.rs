@@ -19,6 +19,7 @@ mod names;
 mod old_files;
 mod peer_port;
 mod replacing;
+mod restore_steps;
 mod restores;
 mod serving;
 mod site;

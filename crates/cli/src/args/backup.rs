@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{ArgPredicate, NonEmptyStringValueParser};
+use clap::{Arg, Args};
 use paxosd_core::kv::RAISE_MAX;
 use paxosd_core::paxos::state_machine::Jump;
 use paxosd_node::clock::Clock;
@@ -68,7 +68,33 @@ pub struct ScrubArgs {
     pub config: Option<PathBuf>,
 }
 
-/// The options of `paxosd restore`.
+/// All options of `paxosd restore`: the exported ones, and the flags that were added later.
+#[derive(Debug, Args)]
+#[command(mut_args = skip_indices_by_default_for_install)]
+pub(crate) struct RestoreOptions {
+    #[command(flatten)]
+    pub(crate) released: RestoreArgs,
+    /// First stop this machine, move its data aside, and install FOLDER from `paxosd init
+    /// --restore`.
+    ///
+    /// Run this as root on each machine, and then start them all. Only the first machine reads the
+    /// backup, by default with `--skip-to auto`. The files are installed in /etc/paxosd, or beside
+    /// the file that --config names.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "name")]
+    pub(crate) install: Option<PathBuf>,
+}
+
+/// Makes `auto` the default of `--skip-to` with `--install`. `FounderArgs` cannot declare that,
+/// because it has no such flag.
+fn skip_indices_by_default_for_install(arg: Arg) -> Arg {
+    if arg.get_id() == "skip_to" {
+        arg.default_value_if("install", ArgPredicate::IsPresent, "auto")
+    } else {
+        arg
+    }
+}
+
+/// The exported options of `paxosd restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// The backup, an archive, or a snapshot of etcd. `-` is a backup on standard input.

@@ -13,7 +13,7 @@ use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
     EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitOptions, KeysOptions,
     LeasesOptions, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, MembersOptions, OverviewArgs,
-    ReadArgs, RecoverArgs, RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
+    ReadArgs, RecoverArgs, RestoreOptions, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
     TxnArgs, UsersArgs, WhyArgs, groups, repeating,
 };
 
@@ -251,10 +251,11 @@ pub(crate) enum AnySubcommand {
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
         "paxosd restore monday.backup --skip-to auto"
+        "paxosd restore monday.backup --install machine1   # after init --restore"
         "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
         "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
-    Restore(RestoreArgs),
+    Restore(RestoreOptions),
     /// Create a new cluster from the surviving nodes, after most acceptors were lost permanently.
     ///
     /// The command reads the directories of all remaining learners and acceptors, reports what the

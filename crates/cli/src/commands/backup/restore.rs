@@ -6,18 +6,37 @@ use paxosd_core::backup::archive::is_drill;
 use paxosd_node::metrics::ArchiveMetrics;
 use paxosd_storage::{Backup, BackupError};
 
-use crate::args::{MomentArgs, RestoreArgs};
+use crate::args::{FounderArgs, MomentArgs, RestoreArgs, RestoreOptions};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::archive::{extract_state_at, is_archive, member_and_user_changes_after};
 use crate::services::backup_file::{open_file_or_stdin, unusable_backup_failure};
+use crate::services::restore::install::Installation;
 use crate::services::restore::{FoundingLearner, etcd, machines};
 
+/// Runs `paxosd restore`. With `--install`, first prepares this machine.
+pub(crate) fn restore(options: &RestoreOptions, env: &Env) -> Result<(), Failure> {
+    let args = &options.released;
+    let Some(folder) = &options.install else {
+        return restore_file(args, &FoundingLearner::begin(&args.founder, env)?, env);
+    };
+    let installation = Installation::plan(folder, args.founder.config.as_deref(), env)?;
+    let name = &installation.machine.name;
+    installation.run(|| {
+        let first = installation.founder_name();
+        if name != first {
+            return output::print_line(&format!("{name} will copy the data from {first}."));
+        }
+        let config = Some(installation.config_file.clone());
+        let founder = FounderArgs { config, name: Some(name.clone()), ..args.founder };
+        restore_file(args, &FoundingLearner::begin(&founder, env)?, env)
+    })
+}
+
 /// Restores `args.file`, after detecting whether it is an archive, a snapshot of etcd or a backup.
-pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
-    let founder = FoundingLearner::begin(&args.founder, env)?;
+fn restore_file(args: &RestoreArgs, founder: &FoundingLearner, env: &Env) -> Result<(), Failure> {
     if is_archive(&args.file) {
-        return restore_archive(args, &founder, env);
+        return restore_archive(args, founder, env);
     }
     if args.moment != MomentArgs::default() {
         // The path of the archive may be mistyped or not mounted.
@@ -31,7 +50,7 @@ pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
         .hint("options such as --at and --key-file need s3://BUCKET/PATH or a directory"));
     }
     if etcd::is_snapshot(&args.file) {
-        etcd::restore_snapshot(&args.file, &founder)?;
+        etcd::restore_snapshot(&args.file, founder)?;
         if founder.is_from_etcd_flags() {
             output::print_to_stderr(machines::ETCD_FLAGS_NOTE);
         }

@@ -2,9 +2,12 @@
 //! `etcd`.
 //!
 //! `etcd` reads a snapshot of etcd. `machines` compares the saved machines with the configuration.
+//! `install` prepares an installed machine, and `owner` gives its files to the user of the nodes.
 
 pub(crate) mod etcd;
+pub(crate) mod install;
 pub(crate) mod machines;
+mod owner;
 
 use std::io::Read;
 use std::path::PathBuf;

@@ -14,6 +14,7 @@ mod file;
 mod numbers;
 mod ports;
 mod restore;
+mod restore_steps;
 
 use std::fs;
 use std::path::{self, Path};

@@ -8,15 +8,17 @@ use std::{fs, io};
 use paxosd_config::{Config, MachineConfig};
 use paxosd_core::backup::archive::DRILL;
 
+use super::restore_steps::restore_instructions;
 use super::{
-    CONFIG_FILE, JOIN_MARKER_TEXT, SYSTEMCTL_ENABLE_COMMAND, TOKENS_FILE, create_machine_dir, file,
-    load_admin_config, write_admin_env_file,
+    CONFIG_FILE, JOIN_MARKER_TEXT, TOKENS_FILE, create_machine_dir, file, load_admin_config,
+    write_admin_env_file,
 };
 use crate::args::InitArgs;
+use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::output::{self, shell_quoted};
 use crate::services::etcd::restored_member_flags;
 use crate::services::files::{self, INSTALLED_CONFIG_DIR, create_private_dir};
+use crate::services::restore::install::PREPARATION_LINE_PREFIX;
 use crate::services::{certs, token};
 
 /// The file in `admin` that keeps the configuration from before the last change of the hosts.
@@ -53,17 +55,14 @@ pub(super) fn prepare_restore(args: &InitArgs, is_drill: bool) -> Result<(), Fai
     write_admin_env_file(&admin)?;
     certs::issue_for_machines(&admin.join("tls"), &config, &[])?;
     let extra = renew_node_key_and_read_extra_files(&admin, &config)?;
+    let marker = format!("{JOIN_MARKER_TEXT}{PREPARATION_LINE_PREFIX}{}\n", uuid::Uuid::new_v4());
     for machine in &config.machines {
         let machine_dir = dir.join(&machine.name);
         create_machine_dir(&admin, &machine_dir, machine, &config)?;
         // The join marker file stops the machine from forming a new, empty cluster. Overwrite any
         // earlier marker with one that names no peers, so that the machine does not contact the old
         // cluster.
-        files::write_private_file(
-            &machine_dir,
-            &Config::join_marker_name(&machine.name),
-            JOIN_MARKER_TEXT,
-        )?;
+        files::write_private_file(&machine_dir, &Config::join_marker_name(&machine.name), &marker)?;
         extra
             .iter()
             .try_for_each(|(name, text)| files::write_private_file(&machine_dir, name, text))?;
@@ -149,6 +148,10 @@ fn renew_node_key_and_read_extra_files(
         {
             Some(file) => files.push(file),
             None if path.is_empty() || *path == config.tls.ca_file => {}
+            None if *path == config.api.node_key_file => output::print_to_stderr(&format!(
+                "warning: the key of the nodes is not renewed, so an old copy of it would work\n  \
+                 hint: write one new key from `paxosd token` into {path} on all machines"
+            )),
             None => {
                 output::print_to_stderr(&format!("warning: give each machine today's {path} too"));
             }
@@ -165,34 +168,10 @@ fn valid_tokens_notice(admin: &Path) -> Result<String, Failure> {
     let list: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
     let entries = list.as_sequence().into_iter().flatten();
     let names: Vec<&str> = entries.filter_map(|entry| entry.get("name")?.as_str()).collect();
-    Ok(format!(
-        "These tokens will work: {}.\nIf one was revoked, delete it in admin/{TOKENS_FILE}, and \
-         run this again.\n",
-        output::printable(&names.join(", "))
-    ))
-}
-
-fn restore_instructions(dir: &Path, machines: &[MachineConfig]) -> String {
-    let mut lines = vec![
-        format!(
-            "{} has today's files. With them, no machine forms an empty cluster.",
-            dir.display()
-        ),
-        "First stop paxosd on ALL these hosts, and move its data away. A cluster that\nstill runs \
-         would take the empty machines back."
-            .to_owned(),
-    ];
-    for (position, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
-        lines.push(format!("\nCopy {} to {host}, and run there:", shell_quoted(&dir.join(name))));
-        lines.push(format!("  sudo install -o paxosd -m 400 -t {INSTALLED_CONFIG_DIR} {name}/*"));
-        let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
-        lines.extend((position == 0).then(|| format!("  sudo -u paxosd {restore}")));
+    let list = format!("These tokens will work: {}.\n", output::printable(&names.join(", ")));
+    // A single token is the one with which the administrator works.
+    if names.len() == 1 {
+        return Ok(list);
     }
-    lines.push("\nWhen all are ready, start each on its host, and then any archiver:".to_owned());
-    lines.extend(machines.iter().map(|machine| {
-        format!("  {} paxosd@{}", SYSTEMCTL_ENABLE_COMMAND.join(" "), machine.name)
-    }));
-    let env = shell_quoted(&dir.join("admin/env"));
-    lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
-    lines.join("\n")
+    Ok(format!("{list}If one was revoked, delete it in admin/{TOKENS_FILE}, and run this again.\n"))
 }

@@ -1,0 +1,199 @@
+//! Prepares an installed machine for a restore, for `paxosd restore --install`: stops its nodes,
+//! installs the folder that `paxosd init --restore` has written, and moves the old data aside.
+//!
+//! The machine is not started. Another machine may still run the old cluster, which would take an
+//! empty machine back.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_core::types::Role;
+use paxosd_storage::{OldData, directory_of, restore_notes};
+
+use super::owner::Owner;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::files::{INSTALLED_CONFIG_DIR, write_private_file};
+
+/// The prefix of the line in a join marker that identifies one run of `paxosd init --restore`.
+pub(crate) const PREPARATION_LINE_PREFIX: &str = "restore: ";
+
+/// The name of the configuration file, in the folder and on an installed machine.
+const CONFIG_FILE: &str = "cluster.yaml";
+
+/// The file in the data directory that has the id of the folder that was installed last.
+const INSTALLED_ID_FILE: &str = "restore-installed";
+
+/// The pattern for the systemd units that run nodes.
+const NODE_UNITS: &str = "paxosd@*";
+
+/// The installation of one machine's folder on this host.
+pub(crate) struct Installation {
+    /// The folder that `paxosd init --restore` has written.
+    folder: PathBuf,
+    /// The id of that run of `paxosd init --restore`.
+    preparation_id: String,
+    /// The configuration in the folder.
+    config: Config,
+    /// The text of each other file in the folder, by its name.
+    other_files: BTreeMap<OsString, String>,
+    /// The machine for which the folder was written.
+    pub(crate) machine: MachineConfig,
+    /// Where the configuration is installed. The other files are installed beside it.
+    pub(crate) config_file: PathBuf,
+    /// The user who runs the nodes.
+    owner: Owner,
+}
+
+impl Installation {
+    /// Reads `folder`, and checks that it may be installed as `config_file`. Changes nothing.
+    ///
+    /// The default of `config_file` ignores `PAXOSD_CONFIG`, because that variable may name the
+    /// administrator's own copy.
+    pub(crate) fn plan(
+        folder: &Path,
+        config_file: Option<&Path>,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let hint = "--install needs a machine's folder from `paxosd init --restore`";
+        let config = Config::load(&folder.join(CONFIG_FILE), env)
+            .map_err(|errors| Failure::from(errors).hint(hint))?;
+        let prepared = config.machines.iter().find_map(|machine| {
+            let marker = folder.join(Config::join_marker_name(&machine.name));
+            let text = fs::read_to_string(marker).ok()?;
+            let id = text.lines().find_map(|line| line.strip_prefix(PREPARATION_LINE_PREFIX))?;
+            Some((machine.clone(), id.to_owned()))
+        });
+        let (machine, preparation_id) = prepared.ok_or_else(|| {
+            let message = format!("{} was not prepared for a restore", folder.display());
+            Failure::new(Exit::Refused, message).hint(hint)
+        })?;
+        let default_file = Path::new(INSTALLED_CONFIG_DIR).join(CONFIG_FILE);
+        let installation = Self {
+            folder: folder.to_owned(),
+            preparation_id,
+            owner: Owner::of_nodes(&config.data_dir),
+            config,
+            other_files: read_other_files(folder)?,
+            machine,
+            config_file: config_file.map_or(default_file, Path::to_owned),
+        };
+        installation.check_old_data_may_go(env)?;
+        Ok(installation)
+    }
+
+    /// Returns the name of the machine that reads the backup. The others copy its data. If each
+    /// machine restored the backup itself, `--skip-to auto` would give them different indices.
+    pub(crate) fn founder_name(&self) -> &str {
+        &self.config.machines.first().unwrap_or(&self.machine).name
+    }
+
+    /// Stops the nodes, installs the files, moves the old data aside, and then calls `restore`.
+    ///
+    /// The join marker is installed before the data is moved. So wherever this is interrupted, the
+    /// machine forms no empty cluster, and the command can be repeated.
+    pub(crate) fn run(&self, restore: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+        let data_dir = &self.config.data_dir;
+        stop_node_units();
+        let old_data = OldData::lock(data_dir).map_err(|error| {
+            Failure::from(anyhow::Error::new(error))
+                .hint("run this as root; if systemd does not run the nodes, stop them first")
+        })?;
+        self.install_files()?;
+        let table_file = self.config.member_table_file(&self.machine.name);
+        if let Some(folder) = old_data.move_aside(&table_file).map_err(anyhow::Error::new)? {
+            self.owner.take(&folder)?;
+            output::print_line(&format!("The old data is in {}.", folder.display()))?;
+        }
+        restore_notes::clear_failure(data_dir).map_err(anyhow::Error::new)?;
+        fs::create_dir_all(data_dir)
+            .map_err(|error| Failure::io(format_args!("make {}", data_dir.display()), &error))?;
+        self.owner.take(data_dir)?;
+        let restored = restore();
+        // A failed restore can leave files too, and the nodes must be able to read them.
+        self.owner.take_tree(&data_dir.join(self.machine.node_name(Role::Learner)))?;
+        restored?;
+        write_private_file(data_dir, INSTALLED_ID_FILE, &self.preparation_id)?;
+        self.owner.take(&data_dir.join(INSTALLED_ID_FILE))?;
+        output::print_line(&format!(
+            "{} is ready. Start it when ALL machines are ready, and delete {}.",
+            self.machine.name,
+            self.folder.display()
+        ))
+    }
+
+    /// Fails if this host has the data of another cluster, or of the cluster that was restored with
+    /// this same folder.
+    fn check_old_data_may_go(&self, env: &Env) -> Result<(), Failure> {
+        let data_dir = &self.config.data_dir;
+        let nodes = OldData::node_names(data_dir).map_err(anyhow::Error::new)?;
+        let is_installed = fs::read_to_string(data_dir.join(INSTALLED_ID_FILE))
+            .is_ok_and(|id| id == self.preparation_id);
+        if is_installed && nodes.contains(&self.machine.node_name(Role::Acceptor)) {
+            let message = format!("{} has already run with these files", self.machine.name);
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("to restore once more, begin again with `paxosd init --restore`"));
+        }
+        let name = &self.config.cluster.name;
+        let installed = Config::load(&self.config_file, env).map(|config| config.cluster.name);
+        match installed {
+            Ok(other) if other != *name && !nodes.is_empty() => {
+                let message =
+                    format!("this host has the data of the cluster `{other}`, not of `{name}`");
+                Err(Failure::new(Exit::Refused, message).hint(format!(
+                    "if it is the right host, stop paxosd, and move the data out of {}",
+                    data_dir.display()
+                )))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Copies the files of the folder, so that only the user of the nodes can read them. The
+    /// configuration comes last, so that it is never installed without the join marker.
+    fn install_files(&self) -> Result<(), Failure> {
+        let dir = directory_of(&self.config_file);
+        fs::create_dir_all(dir)
+            .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
+        for (name, text) in &self.other_files {
+            self.install_file(&dir.join(name), text)?;
+        }
+        self.install_file(&self.config_file, self.config.text())?;
+        output::print_line(&format!("The files of {} are in {}.", self.machine.name, dir.display()))
+    }
+
+    fn install_file(&self, to: &Path, text: &str) -> Result<(), Failure> {
+        let name = to.file_name().unwrap_or_default().to_string_lossy();
+        write_private_file(directory_of(to), &name, text)?;
+        fs::set_permissions(to, Permissions::from_mode(0o400))
+            .map_err(|error| Failure::io(format_args!("protect {}", to.display()), &error))?;
+        self.owner.take(to)
+    }
+}
+
+/// Reads all files in `folder` except the configuration. Subdirectories are skipped.
+fn read_other_files(folder: &Path) -> Result<BTreeMap<OsString, String>, Failure> {
+    let unreadable = |path: &Path, error| Failure::io(format!("read {}", path.display()), &error);
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(folder).map_err(|error| unreadable(folder, error))? {
+        let entry = entry.map_err(|error| unreadable(folder, error))?;
+        let path = entry.path();
+        if entry.file_name() != CONFIG_FILE && !path.is_dir() {
+            let text = fs::read_to_string(&path).map_err(|error| unreadable(&path, error))?;
+            files.insert(entry.file_name(), text);
+        }
+    }
+    Ok(files)
+}
+
+/// Asks systemd to stop the nodes on this host. A failure is ignored, because the host may have no
+/// systemd. The locks of the directories show whether a node still runs.
+fn stop_node_units() {
+    let mut systemctl = Command::new("systemctl");
+    drop(systemctl.args(["stop", NODE_UNITS]).stdin(Stdio::null()).status());
+}
