@@ -29,7 +29,7 @@ fn change_members_under(leader: &str) {
     let mut site = cluster(&old_program);
     site.kill("machine1");
     launch(&mut site, Path::new(PROGRAM), "machine1");
-    site.wait_for_members(&[1, 2, 3]);
+    site.wait_for_voters(&[1, 2, 3]);
     let lead = |site: &Site| site.wait_for(&format!("members lead {leader}"), "leader: ");
 
     lead(&site);
@@ -39,12 +39,12 @@ fn change_members_under(leader: &str) {
 
     lead(&site);
     add(&mut site, "127.0.0.14 --replace machine3", "machine4");
-    site.wait_for_members(&[1, 2, 4]);
+    site.wait_for_voters(&[1, 2, 4]);
     site.kill("machine3");
     add(&mut site, "127.0.0.15 --add", "machine5");
     add(&mut site, "127.0.0.16 --add", "machine6");
     give(&site, ADMIN_FILE, &["."]);
-    site.wait_for_members(&[1, 2, 4, 5, 6]);
+    site.wait_for_voters(&[1, 2, 4, 5, 6]);
     assert_has_the_released_fields(&site);
 
     lead(&site);
@@ -64,7 +64,7 @@ fn change_members_under(leader: &str) {
     shell(&site, "cp edited.yaml cluster.yaml");
     site.ok("members apply");
     site.kill("machine4");
-    site.wait_for_members(&[1, 2]);
+    site.wait_for_voters(&[1, 2]);
     site.wait_for("keys get hello", "world");
 }
 

@@ -40,7 +40,7 @@ fn members_apply_carries_out_a_held_removal_even_of_the_leader() {
     give(&site, "old.yaml", &FIRST);
     site.wait_for("get proposer4 /members", "held");
 
-    let refused = site.run("members apply");
+    let refused = site.run("members apply --config cluster.yaml");
     assert_eq!(refused.status.code(), Some(4), "the user's file lists it: {}", text(&refused));
     let applied = site.ok("members apply --config old.yaml");
     assert!(applied.contains("members: machine1, machine2, machine3\n"), "{applied}");

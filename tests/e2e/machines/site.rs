@@ -147,11 +147,16 @@ impl Site {
 
     /// Waits until exactly these machines are members, and all is well.
     pub(super) fn wait_for_members(&self, numbers: &[u8]) {
+        self.wait_for_voters(numbers);
+        self.wait_for("why", "All is well.");
+    }
+
+    /// Waits until exactly these machines are members, whatever `why` reports.
+    pub(super) fn wait_for_voters(&self, numbers: &[u8]) {
         let all =
             |what| numbers.iter().map(|it| format!("{what}{it}")).collect::<Vec<_>>().join(", ");
         let (acceptors, learners) = (all("acceptor"), all("learner"));
         self.wait_for("members", &format!("vote: {acceptors}\nlearners that count: {learners}\n"));
-        self.wait_for("why", "All is well.");
     }
 
     /// The last lines that each machine has logged.

@@ -23,6 +23,7 @@ use paxosd_node::machines::report;
 use paxosd_node::proposer::ProposerHandle;
 use paxosd_survey::{MembersResponse, RunningChange, id_in};
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::request::{millis_option, parse_object, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
@@ -77,7 +78,8 @@ impl MembersService {
     /// Handles `GET /members`: returns the members, and the progress of a running change.
     pub(crate) async fn members(&self) -> HttpResult {
         let (epoch, status) = self.epoch_and_status().await?;
-        Ok(json_response(StatusCode::OK, &self.members_body(&epoch, &status).await?))
+        // Going through `Value` sorts the fields by name, as every release has sent them.
+        Ok(json_response(StatusCode::OK, &json!(self.members_body(&epoch, &status).await?)))
     }
 
     /// Handles `POST /members`: changes the members, and responds when the change has finished.

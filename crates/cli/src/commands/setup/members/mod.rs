@@ -11,6 +11,7 @@ use paxosd_config::Env;
 use paxosd_core::types::Role;
 use paxosd_survey::MembersResponse;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use self::change::{build_members_change, expand_machines, warn_if_replacement_is_already_member};
 use self::removal::{
@@ -28,6 +29,12 @@ const MEMBERS_PATH: &str = "/members";
 
 /// How long the proposers may take to respond to `GET /members`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the next leader may take to be elected after a handover.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The pause between two attempts to find that leader.
+const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What one run of `paxosd members` does.
 enum Action<'a> {
@@ -93,7 +100,12 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
             if args.config.is_some() && args.at.urls.is_empty() {
                 check_leader_file_matches_own(&parse_members_response(&response)?, &nodes)?;
             }
-            post_to_leader("/members/apply", json!({})).await?
+            let apply = async || post_to_leader("/members/apply", json!({})).await;
+            if current.machines.is_some() {
+                repeat_after_handover(apply).await?
+            } else {
+                apply().await?
+            }
         }
         Action::MoveLeader { to } => {
             let response = post_to_leader("/members/leader", json!({ "leader": to })).await?;
@@ -122,6 +134,23 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
         }
     };
     print_response(&response, args.output, |members| display::describe(members, &machines))
+}
+
+/// Sends a request to the leader, and repeats it for a moment while no proposer leads. The leader
+/// hands over before it applies an edit that removes it, or that only other machines have.
+async fn repeat_after_handover(
+    send: impl AsyncFn() -> Result<RawResponse, Failure>,
+) -> Result<RawResponse, Failure> {
+    let mut deadline = None;
+    loop {
+        let result = send().await;
+        let deadline = *deadline.get_or_insert(Instant::now() + HANDOVER_WAIT_MAX);
+        let lacks_leader = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unavailable);
+        if !lacks_leader || Instant::now() >= deadline {
+            return result;
+        }
+        sleep(HANDOVER_RETRY_PAUSE).await;
+    }
 }
 
 /// Requests the current members from the first of `proposers` that responds.
