@@ -185,8 +185,27 @@ impl Drop for TemporaryName {
 /// Durably replaces the file `name` in `dir` with the concatenation of `parts`. The temporary name
 /// is fixed, so the caller must be the only writer of `dir`.
 pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), DiskError> {
-    let temporary = dir.join(format!("{name}.tmp"));
+    let temporary = temporary_path(dir, name);
     replace_with(&dir.join(name), |target| Replacement::begin(target, &temporary), parts)
+}
+
+/// Reserves `bytes` of disk space for the next [`replace`] of the file `name` in `dir`, so that it
+/// succeeds on a full disk. The reservation is a placeholder under the temporary name, which
+/// `replace` deletes just before it writes. A failure leaves an earlier reservation in place.
+pub(super) fn reserve_replacement(dir: &Path, name: &str, bytes: usize) -> Result<(), DiskError> {
+    let path = temporary_path(dir, name);
+    let extend = || {
+        let mut placeholder = File::options().append(true).create(true).open(&path)?;
+        let reserved = usize::try_from(placeholder.metadata()?.len()).unwrap_or(usize::MAX);
+        placeholder.write_all(&vec![0; bytes.saturating_sub(reserved)])
+    };
+    let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+    extend().map_err(DiskError::io_needing_space("reserve", &path, bytes))
+}
+
+/// Returns the path under which [`replace`] writes the file `name` in `dir`.
+fn temporary_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.tmp"))
 }
 
 /// Durably replaces the file at `path` with `bytes`, creating its directory if necessary. Safe to

@@ -13,15 +13,31 @@ use std::path::{Path, PathBuf};
 use paxosd_core::paxos::journal::Storage;
 use paxosd_core::paxos::log_file::{LogFile, LogStart};
 
-use super::DiskError;
-use super::durable::{make_directory, replace};
+use super::durable::{make_directory, replace, reserve_replacement};
 use super::segments::{check_space, list_names};
+use super::{Directory, DiskError};
 
 /// The folder of the value files. When a learner deletes old slots from its log, it keeps the
 /// values that clients appended in those slots in these files.
 pub(super) const DIRECTORY: &str = "values";
 /// The file that records where the learner's log begins.
 pub(super) const START_FILE: &str = "start";
+
+/// The space that is reserved for the next file `start` exceeds the current size by this many
+/// bytes, because that file may list more value files.
+const START_GROWTH_BYTES: usize = 2 << 10;
+
+impl Directory {
+    /// Reserves disk space for the next replacement of the file `start`. `current` is where the log
+    /// begins now.
+    ///
+    /// A learner deletes old slots only after it has replaced that file. Without the reservation, a
+    /// learner whose disk has no free block could never free any space.
+    #[doc(hidden)]
+    pub fn reserve_next_start(&self, current: &LogStart) -> Result<(), DiskError> {
+        reserve_replacement(self.path(), START_FILE, current.to_bytes().len() + START_GROWTH_BYTES)
+    }
+}
 
 /// Returns the path of value file `number` in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {

@@ -97,6 +97,35 @@ fn a_first_retention_limit_frees_disks_that_the_list_has_filled() {
     }
 }
 
+/// Old slots are deleted only after the file `start` is replaced, which needs a block of the disk.
+/// A learner's own checkpoint can take the last block, as another program does here.
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn learners_delete_old_slots_on_disks_without_a_free_block() {
+    let (mut cluster, disks) = on_small_disks(6, |config| {
+        small(config);
+        config.learner.retain_values = 2000;
+    });
+    cluster.wait_for_format();
+    append(&cluster, 0, 150);
+    cluster.wait_for_one_hash(&LEARNERS);
+    cluster.poll("all learners report a full disk", || {
+        disks.iter().for_each(SmallDisk::fill);
+        LEARNERS.iter().all(|learner| metric(&cluster, learner, "disk_full") == 1).then_some(())
+    });
+    disks.iter().for_each(SmallDisk::fill);
+
+    cluster.config.learner.retain_values = 100;
+    write_config(&cluster.config, &cluster.config_file());
+
+    for learner in LEARNERS {
+        cluster.poll("old values are deleted", || {
+            (cluster.number(learner, "oldest_index")? > 500).then_some(())
+        });
+    }
+    put(&cluster, "more", "1");
+}
+
 #[test]
 #[ignore = "needs some minutes"]
 fn a_store_of_16_mib_takes_at_most_256_mib_on_each_machine() {

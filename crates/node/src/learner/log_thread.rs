@@ -493,8 +493,17 @@ impl LogThread {
             progress.must_pause_delivery = self.unwritten.is_over_limit();
             progress.checkpoints_handled = self.checkpoints_handled;
         });
+        next.map_or(Ok(()), |job| self.start_job(log, job))
+    }
+
+    /// Starts a background job. First reserves the space that deleting old slots needs, because a
+    /// checkpoint can take the last free block of the disk.
+    fn start_job(&mut self, log: &Log, job: BackgroundJob) -> anyhow::Result<()> {
+        if let Err(error) = self.jobs.directory().reserve_next_start(log.start()) {
+            debug!(%error, "cannot reserve space for deleting old slots");
+        }
         let waker = self.waker.clone();
-        next.map_or(Ok(()), |job| self.jobs.begin(job, move || waker.wake()))
+        self.jobs.begin(job, move || waker.wake())
     }
 
     /// Returns the retention limits, and the wall-clock time in milliseconds since 1970. The age

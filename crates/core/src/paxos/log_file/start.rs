@@ -78,7 +78,9 @@ impl LogStart {
     }
 
     /// Encodes the start for [`Files::write_start`](super::Files::write_start).
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
         let body = LogStartBytes {
             slot: self.cut.slot.get(),
             index: self.cut.index.get(),
