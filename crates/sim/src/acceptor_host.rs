@@ -145,6 +145,9 @@ impl AcceptorHost {
         now: Instant,
         requests: &mut Vec<(NodeId, Request)>,
     ) -> Result<Option<Output>, JournalError> {
+        if self.durable().is_some_and(|durable| durable.acceptor().needs_standby()) {
+            standby_identity(&self.disk);
+        }
         let (own, standby) = (self.disk.borrow().id, self.disk.borrow().standby);
         let (Some(standby), Some(durable)) = (standby, &mut self.durable) else { return Ok(None) };
         let mut change = None;
@@ -170,6 +173,7 @@ impl AcceptorHost {
                 return Ok(Some(Output::Adopts(own)));
             }
         }
+        durable.set_standby(standby);
         requests.retain(|(_, request)| standby.admits(self.me, request));
         Ok(change)
     }
@@ -256,11 +260,15 @@ fn open(config: &AcceptorConfig, disk: &SharedDisk) -> Result<Durable<SimStorage
 /// The empty directory of the standby of `disk`, which gets one if necessary.
 fn standby_of(disk: &SharedDisk) -> Disk {
     let bytes = SimStorage(Rc::clone(disk)).segment_bytes().try_into().unwrap_or(usize::MAX);
+    let mut empty = Disk::new(standby_identity(disk).storage, bytes);
+    empty.has_old_journal = true;
+    empty
+}
+
+/// The standby identity of `disk`, which gets one if necessary.
+fn standby_identity(disk: &SharedDisk) -> Standby {
     let disk = &mut *disk.borrow_mut();
     // No directory of the simulator is ever copied, so this is as new as a random number.
     let storage = StorageId(uuid::Uuid::from_u128(disk.id.0.as_u128().wrapping_add(1 << 64)));
-    let standby = disk.standby.get_or_insert(Standby { storage, own_epoch: 0 });
-    let mut empty = Disk::new(standby.storage, bytes);
-    empty.has_old_journal = true;
-    empty
+    *disk.standby.get_or_insert(Standby { storage, own_epoch: 0 })
 }

@@ -338,7 +338,7 @@ impl World {
     }
 
     /// Whether every epoch that may still matter has a quorum without this acceptor.
-    fn can_lose(&self, lost: AcceptorId) -> bool {
+    pub(crate) fn can_lose(&self, lost: AcceptorId) -> bool {
         let is_lost = |id: AcceptorId, storage: Option<StorageId>| {
             let node = self.nodes.get(&id.node());
             id == lost
@@ -390,6 +390,7 @@ impl World {
         }
         self.budget.is_doubtful |= is_early && role == Role::Acceptor;
         self.crash(id);
+        self.plan_return_of_volume(id);
         self.renew_disk(id);
         self.schedule(rng.millis(5..=2_000), Happening::Start(id));
         true

@@ -44,6 +44,8 @@ pub(crate) enum Happening {
     Exit(NodeId, u64),
     /// A mishap of this node ends.
     MishapEnds(NodeId),
+    /// The volume that this acceptor has lost is mounted again.
+    VolumeReturns(NodeId),
     /// Something goes wrong.
     Strike,
     /// A caller does something at a gateway.

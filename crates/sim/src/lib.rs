@@ -52,6 +52,7 @@ mod member_file;
 pub mod minimise;
 mod mishaps;
 pub mod model;
+mod mounts;
 pub mod museum;
 mod network;
 mod options;

@@ -16,7 +16,7 @@ use paxosd_core::types::{
 use rand::RngExt as _;
 
 use crate::disk::SimStorage;
-use crate::host::{Arrival, ClientHost, Host};
+use crate::host::{Arrival, ClientHost, Host, SharedDisk};
 use crate::network::Route;
 use crate::rng::SimRng;
 use crate::trace::Kind;
@@ -28,6 +28,8 @@ pub(crate) struct Mishaps {
     /// The proposer that has a wrong file.
     pub(crate) wrong_file: Option<NodeId>,
     snapshots: BTreeMap<NodeId, Snapshot>,
+    /// The volumes that acceptors have lost, and will get back.
+    pub(crate) unmounted_volumes: BTreeMap<NodeId, SharedDisk>,
     /// The first slot whose format lets a learner repair its log.
     repairs_from: Option<Slot>,
 }

@@ -351,6 +351,7 @@ impl World {
             Happening::Die(id, life) => self.on_die(id, life),
             Happening::Exit(id, life) => self.on_exit(id, life),
             Happening::MishapEnds(id) => self.end_mishap(id),
+            Happening::VolumeReturns(id) => self.return_volume(id),
             Happening::Strike => self.on_strike(),
             Happening::Think(id) => self.on_think(id),
             Happening::GossipDue(id, life) => self.on_gossip_due(id, life),

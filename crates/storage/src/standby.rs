@@ -3,7 +3,7 @@
 //! An acceptor that cannot read its journal must not vote under its own storage id. It leaves the
 //! journal in place, in case the error is temporary, and asks to be readmitted under a new id, the
 //! standby. It *adopts* the standby once an epoch names that id. The core decides when: see
-//! `paxos/standby.rs`.
+//! `paxos/standby.rs`. An acceptor whose directory was replaced by another one does the same.
 //!
 //! The folder looks like the directory of an acceptor that has never voted. The number in its name
 //! is the newest epoch known to name the acceptor's original id. A rename updates that number,

@@ -99,6 +99,31 @@ fn an_acceptor_that_lost_its_directory_votes_again_by_itself() {
 }
 
 #[test]
+fn two_directories_of_an_acceptor_can_replace_each_other_in_turn() {
+    let mut cluster = Cluster::start_healing();
+    assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
+    let [mounted, hidden, swapped] =
+        ["acceptor1", "hidden", "swapped"].map(|name| cluster.data_dir().join(name));
+    fs::create_dir(&hidden).unwrap();
+    for epoch in 2..=5 {
+        cluster.kill9("acceptor1");
+        for (from, to) in [(&mounted, &swapped), (&hidden, &mounted), (&swapped, &hidden)] {
+            fs::rename(from, to).unwrap();
+        }
+        cluster.start_node("acceptor1");
+        cluster.poll("the mounted directory is admitted", || {
+            let members = cluster.node_caller("proposer1").get("/members").ok()?.json;
+            (members["epoch"] == epoch).then_some(())
+        });
+        cluster.wait_healthy("acceptor1");
+    }
+    cluster.kill9("acceptor2");
+    assert_eq!(cluster.client(1).send("after").unwrap().status, 200);
+    let values = cluster.agreed_values(&["learner1", "learner2"]);
+    assert_eq!(values, ["before", "after"].map(Value::from));
+}
+
+#[test]
 fn an_acceptor_with_an_old_copy_of_its_directory_votes_again_by_itself() {
     let mut cluster = Cluster::start_healing();
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);

@@ -1,10 +1,12 @@
 //! Lost directories, damaged files and trimmed journals.
 
+use std::fs;
 use std::os::unix::fs::FileExt;
 
 use serde_json::json;
 use testkit::load::Load;
 
+use super::{done, finding, restart};
 use crate::Cluster;
 use crate::support::segment::{with_segments_of, written};
 
@@ -93,17 +95,44 @@ fn an_acceptor_without_its_directory_does_not_vote_and_says_so() {
     });
 }
 
+/// The directories of the tests are on the root file system, where an acceptor does not ask to be
+/// readmitted unless `acceptor.replace_on_root_disk` is set.
+#[test]
+fn a_replaced_acceptor_on_the_root_disk_and_a_removed_one_say_why_they_do_not_vote() {
+    let mut cluster = Cluster::ten_with(|config| config.api.admin_calls = true);
+    cluster.wait_for_format();
+    let directory = cluster.data_dir().join("acceptor3");
+    let volume = cluster.data_dir().join("volume");
+    restart(&mut cluster, "acceptor3", |_| fs::rename(&directory, &volume).unwrap());
+    cluster.wait_logged("acceptor3", "does not vote");
+    done(&cluster, "members replace acceptor3");
+    cluster.wait_healthy("acceptor3");
+
+    restart(&mut cluster, "acceptor3", |cluster| {
+        cluster.wipe("acceptor3");
+        fs::rename(&volume, &directory).unwrap();
+    });
+    assert!(finding(&cluster, "acceptor_not_voting").contains("If its volume is not mounted"));
+    done(&cluster, "members replace acceptor3");
+    cluster.wait_healthy("acceptor3");
+
+    done(&cluster, "members remove acceptor3");
+    cluster.poll("acceptor3 says that it was removed", || {
+        let state = cluster.view_logs("acceptor3")?;
+        state["not_voting_because"].as_str()?.contains("was removed").then_some(())
+    });
+}
+
 /// Flips one bit in the midst of what the first segment of `name` holds.
 fn rot(cluster: &Cluster, name: &str) {
     let dir = cluster.data_dir().join(name).join("segments");
-    let mut files: Vec<_> =
-        std::fs::read_dir(&dir).unwrap().map(|file| file.unwrap().path()).collect();
+    let mut files: Vec<_> = fs::read_dir(&dir).unwrap().map(|file| file.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|it| it == "seg"));
     files.sort();
-    let bytes = std::fs::read(&files[0]).unwrap();
+    let bytes = fs::read(&files[0]).unwrap();
     // The few zeros between two batches mean nothing, and are not missed.
     let middle = (written(&bytes) / 2..bytes.len()).find(|at| bytes[*at] != 0).unwrap();
-    let file = std::fs::File::options().write(true).open(&files[0]).unwrap();
+    let file = fs::File::options().write(true).open(&files[0]).unwrap();
     file.write_all_at(&[bytes[middle] ^ 4], u64::try_from(middle).unwrap()).unwrap();
 }
 
@@ -115,7 +144,7 @@ fn an_acceptor_whose_journal_has_rotted_says_where_and_keeps_it_while_it_does_no
     cluster.kill9("acceptor2");
     rot(&cluster, "acceptor2");
     let segment = crate::disks::files(&cluster, "acceptor2", "segments", ".seg").remove(0);
-    let journal = || std::fs::read(&segment).unwrap();
+    let journal = || fs::read(&segment).unwrap();
     let rotten = journal();
     cluster.start_node("acceptor2");
     cluster.poll("acceptor2 is unhealthy", || {

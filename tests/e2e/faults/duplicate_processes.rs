@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use paxosd::config::Config;
 use paxosd::types::Role;
@@ -63,6 +63,27 @@ fn a_replaced_machine_that_boots_again_is_ignored_and_named() {
     wait_named(&cluster);
     cluster.kill9(OLD);
     wait_found(&cluster, &[]);
+}
+
+#[test]
+fn an_old_machine_is_not_readmitted_while_its_replacement_is_down() {
+    let mut cluster = with_old_machine();
+    wait_named(&cluster);
+    let epoch_of = |cluster: &Cluster| cluster.view_logs("proposer1").unwrap()["epoch"].clone();
+    let epoch = epoch_of(&cluster);
+    assert!(epoch.is_string());
+
+    // The old machine starts anew, so nobody remembers it as a duplicate.
+    cluster.kill9(THIRD);
+    cluster.kill9(OLD);
+    start_old(&mut cluster);
+    let wait = Duration::from_millis(4 * cluster.config.acceptor.replace_after_ms);
+    std::thread::sleep(wait);
+    start_new(&mut cluster);
+
+    wait_named(&cluster);
+    wait_found(&cluster, &["twin"]);
+    assert_eq!(epoch_of(&cluster), epoch);
 }
 
 #[test]

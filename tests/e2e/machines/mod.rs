@@ -30,6 +30,7 @@ mod stored_rotation;
 mod stored_table;
 mod tokens;
 mod usual_flags;
+mod volumes;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

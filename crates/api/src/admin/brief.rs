@@ -272,7 +272,7 @@ impl AdminService {
                     durable_slot: Some(status.highest_voted.get()),
                     trimmed_slot: Some(status.trimmed_slot.get()),
                     voting: Some(matches!(status.state, AcceptorState::Voting(_))),
-                    not_voting_because: status.state.fault(),
+                    not_voting_because: status.fault(),
                     journal_bytes: status.journal_bytes,
                     lagging_learners: status
                         .lagging

@@ -206,7 +206,7 @@ impl AdminService {
             Role::Acceptor => match self.roles.acceptor.as_ref().map(AcceptorHandle::status) {
                 None => checks.push(stuck()),
                 Some(status) => {
-                    checks.push(match status.state.fault() {
+                    checks.push(match status.fault() {
                         None => HealthCheck::passed("journal"),
                         Some(why) => HealthCheck::failed("journal", why),
                     });

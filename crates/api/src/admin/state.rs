@@ -121,7 +121,7 @@ impl AdminService {
             "durable_slot": status.highest_voted.get(),
             "trimmed_slot": status.trimmed_slot.get(),
             "voting": matches!(status.state, AcceptorState::Voting(_)),
-            "not_voting_because": status.state.fault(),
+            "not_voting_because": status.fault(),
             "journal_bytes": status.journal_bytes,
             "lagging_learners": status
                 .lagging

@@ -185,17 +185,16 @@ impl BallotService {
     /// Sends `message` to the acceptor in its current epoch. Fails if the acceptor does not vote.
     async fn ask_acceptor(&self, message: ToAcceptor) -> Result<Reply, Problem> {
         let acceptor = &self.acceptor;
-        let epoch = match acceptor.status().state {
+        let status = acceptor.status();
+        let epoch = match status.state {
             AcceptorState::Voting(epoch) => epoch,
             AcceptorState::Unformed => {
                 return Err(Problem::unavailable("Not formed", Duration::from_secs(1))
                     .detail("the cluster has not been formed yet"));
             }
-            state @ (AcceptorState::Stranger(_)
-            | AcceptorState::Outdated(_)
-            | AcceptorState::Damaged(_)) => {
+            AcceptorState::Stranger(_) | AcceptorState::Outdated(_) | AcceptorState::Damaged(_) => {
                 return Err(Problem::unavailable("Not voting", Duration::from_secs(60))
-                    .detail(state.fault().unwrap_or_default()));
+                    .detail(status.fault().unwrap_or_default()));
             }
         };
         let request = Ask { from: self.settings.me(), epoch: Some(epoch), message };

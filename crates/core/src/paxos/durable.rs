@@ -12,6 +12,7 @@ use super::message::{Space, ToAcceptor};
 use super::pre_vote::Voter;
 use super::recall::TrimmedVoteFetches;
 use super::scrub::{Check, ExpectedContents, FileId};
+use super::standby::Standby;
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
@@ -159,6 +160,13 @@ impl<S: Storage> Durable<S> {
     /// be readmitted, and takes no part in forming a new cluster.
     pub const fn after_damage(&mut self) {
         self.acceptor.after_damage();
+    }
+
+    /// Notifies the acceptor of its `standby` identity, which must be on disk. While another
+    /// directory has replaced its own, the acceptor asks to be readmitted under that identity.
+    #[doc(hidden)]
+    pub const fn set_standby(&mut self, standby: Standby) {
+        self.acceptor.set_standby(standby.storage);
     }
 
     /// Returns one integrity check for each segment. The caller may run the checks on any thread.

@@ -10,6 +10,9 @@
 //!   standby, because a membership change that admits the standby may be in progress.
 //! - If an epoch names the standby, the acceptor *adopts* that identity permanently, and
 //!   quarantines the old journal.
+//!
+//! An acceptor whose directory was replaced by another one also asks under a standby identity (see
+//! `acceptor/exclusion.rs`), and the same rules apply.
 
 use std::time::Duration;
 
@@ -21,8 +24,9 @@ use crate::types::{AcceptorId, Backoff, Instant, StorageId};
 /// The first wait before unreadable files are read again.
 const FIRST_REREAD_DELAY: Duration = Duration::from_millis(500);
 
-/// An acceptor's replacement identity. While the acceptor cannot read its journal, it asks to be
-/// readmitted under this second storage id. This value is stored on disk.
+/// An acceptor's replacement identity. While the acceptor cannot read its journal, or another
+/// directory has replaced its own, it asks to be readmitted under this second storage id. This
+/// value is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
     /// The storage id of the replacement identity.

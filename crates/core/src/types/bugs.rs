@@ -516,6 +516,12 @@ bugs! {
     ForgetStandby,
     /// An acceptor abandons its journal to join an epoch that has already ended.
     AdoptForOldEpoch,
+    /// An acceptor whose directory was replaced never asks to vote again.
+    StayReplaced,
+    /// An acceptor whose directory was replaced asks to vote again under its old identity.
+    ReturnUnderOldIdentity,
+    /// Any change of the members admits another directory of an acceptor without the wait.
+    ReadmitWithAnyChange,
     /// An acceptor withholds trimmed votes that it still has on disk from a learner that has lost
     /// those slots.
     HideTrimmedVotes,

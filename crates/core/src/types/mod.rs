@@ -6,6 +6,8 @@ mod ballot;
 mod bugs;
 mod command;
 mod epoch;
+#[doc(hidden)]
+pub mod exclusion;
 mod format;
 mod listing;
 #[doc(hidden)]

@@ -4,6 +4,9 @@
 //! runs as a *standby*, with a new identity and an empty journal, until an epoch names that
 //! identity or the original journal becomes readable. `paxos/standby.rs` decides when to switch
 //! (ADR 0056).
+//!
+//! An acceptor whose directory was replaced by another one also gets a standby identity. It keeps
+//! running on its own journal until an epoch names the standby.
 
 use anyhow::Context as _;
 use paxosd_core::paxos::acceptor::{AcceptorConfig, Request};
@@ -32,14 +35,17 @@ type ReplayResult = Result<(Durable<Segments>, Recovery), JournalError>;
 pub(super) struct Identities {
     /// The acceptor's data directory, which stays locked while this value exists.
     pub(super) directory: Directory,
-    /// The replacement identity that was created when the journal was found damaged, if there is
-    /// one.
+    /// The replacement identity that was created when the journal was found damaged, or the
+    /// directory replaced, if there is one.
     standby: Option<Standby>,
     /// When to try again to read the original, damaged journal. `Some` while the acceptor runs
     /// under its standby (replacement) identity.
     original_journal_retries: Option<Rereads>,
     /// Describes the damaged journal, for as long as it is kept on disk.
     pub(super) damage_description: Option<String>,
+    /// Whether the journal in quarantine is that of a replaced directory. Deleting such a journal
+    /// is not reported as a repair, because the disk has no fault.
+    is_old_journal_intact: bool,
 }
 
 impl Identities {
@@ -54,6 +60,7 @@ impl Identities {
             standby: None,
             original_journal_retries: None,
             damage_description: None,
+            is_old_journal_intact: false,
         };
         let mut opened = this.replay_active_journal(shared)?;
         let directory = &this.directory;
@@ -91,12 +98,12 @@ impl Identities {
         turn: &mut Turn,
     ) -> anyhow::Result<Durable<Segments>> {
         if self.damage_description.is_some() && !durable.acceptor().needs_old_journal() {
-            if let Err(error) = self.directory.release_aside() {
-                warn!(%error, "cannot delete the damaged journal");
-            }
-            disk::report_repaired_files(shared, 1);
-            self.damage_description = None;
-            shared.disk.report().has_aside = false;
+            self.delete_old_journal(shared);
+        }
+        if self.standby.is_none() && durable.acceptor().needs_standby() {
+            disk::retry_while_disk_full(|| self.directory.open_standby())
+                .context("make a standby identity")?;
+            self.standby = self.directory.standby()?;
         }
         let Some(standby) = self.standby else { return Ok(durable) };
         if self
@@ -124,6 +131,8 @@ impl Identities {
                     if let Some(own) = own { own } else { self.replay_active_journal(shared)??.0 };
             }
             Some(Switch::Adopt) => {
+                info!(storage = %standby.storage, "readmitted under a new identity");
+                self.is_old_journal_intact = durable.acceptor().exclusion().is_some();
                 drop(durable);
                 disk::retry_while_disk_full(|| self.directory.adopt(standby))?;
                 self.standby = None;
@@ -131,8 +140,21 @@ impl Identities {
                 return Ok(self.replay_active_journal(shared)??.0);
             }
         }
+        durable.set_standby(standby);
         turn.retain(|(_, request)| standby.admits(me, request));
         Ok(durable)
+    }
+
+    /// Deletes the quarantined journal, whose votes are void in the acceptor's new epoch.
+    fn delete_old_journal(&mut self, shared: &Shared) {
+        if let Err(error) = self.directory.release_aside() {
+            warn!(%error, "cannot delete the old journal");
+        }
+        if !self.is_old_journal_intact {
+            disk::report_repaired_files(shared, 1);
+        }
+        self.damage_description = None;
+        shared.disk.report().has_aside = false;
     }
 
     /// Tries to read the original journal again, and returns its acceptor on success.
@@ -169,7 +191,7 @@ impl Identities {
             && (standby.is_some() || self.directory.has_damaged()?)
         {
             durable.after_damage();
-            shared.disk.report().has_aside = true;
+            shared.disk.report().has_aside = !self.is_old_journal_intact;
             let description =
                 "the journal was damaged, and stays until this acceptor is readmitted";
             self.damage_description.get_or_insert_with(|| description.to_owned());

@@ -20,6 +20,7 @@ use paxosd_core::paxos::durable::Durable;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::message::{Accepted, ToPreVoteResponder};
 use paxosd_core::paxos::pre_vote::Voter;
+use paxosd_core::types::exclusion::Exclusion;
 use paxosd_core::types::{AcceptorId, Ballot, EpochId, FormatVersion, LearnerId, Slot};
 use paxosd_storage::{Directory, Segments};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -60,6 +61,8 @@ pub struct AcceptorStatus {
     /// The state that the pre-vote responder needs. That task replies to heartbeats and to queries
     /// about the leader.
     pre_vote_state: Voter,
+    /// Why the acceptor is no longer a member, if it has been one.
+    exclusion: Option<Exclusion>,
 }
 
 /// Whether an acceptor votes.
@@ -231,6 +234,17 @@ pub fn start(
 }
 
 impl AcceptorStatus {
+    /// Like [`AcceptorState::fault`], but tells a removed or replaced acceptor from one that has
+    /// lost its directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fault(&self) -> Option<String> {
+        match self.exclusion {
+            Some(exclusion) => Some(format!("this acceptor does not vote: {}", exclusion.reason())),
+            None => self.state.fault(),
+        }
+    }
+
     /// Returns the status of an acceptor that does not vote, because its journal is damaged.
     fn damaged(why: String) -> Self {
         Self {
@@ -244,6 +258,7 @@ impl AcceptorStatus {
             lagging: BTreeSet::new(),
             idle_reply_state: IdleAcceptor::default(),
             pre_vote_state: Voter::default(),
+            exclusion: None,
         }
     }
 }
@@ -276,6 +291,7 @@ fn current_status(
         lagging: acceptor.lagging_learners(),
         idle_reply_state: IdleAcceptor::of(acceptor),
         pre_vote_state: durable.voter(journal_bytes_max),
+        exclusion: acceptor.exclusion(),
     }
 }
 

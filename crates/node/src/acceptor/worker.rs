@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 use super::identities::Identities;
 use super::maintenance::Maintenance;
-use super::{AcceptorStatus, Caller, Turn, current_status, state_from_standing};
+use super::{AcceptorStatus, Caller, Turn, current_status};
 use crate::Shared;
 
 /// The bytes that a journal segment needs in addition to one batch, for the segment's summary and
@@ -88,17 +88,18 @@ impl Worker {
                 turn.into_iter().map(|(caller, request)| ((caller, request.from), request)),
             )?;
             self.shared.metrics.journal_turn(started.elapsed(), replies.len());
-            let new_standing = durable.acceptor().standing();
-            if old_standing != new_standing {
-                self.report_standing(new_standing, durable.acceptor().formed());
-            }
-            // Publish the status before sending the replies: the pre-vote responder must know of a
-            // promise before any proposer can act on it.
-            self.status.send_replace(current_status(
+            let status = current_status(
                 &durable,
                 config.journal.max_bytes,
                 self.identities.damage_description.as_ref(),
-            ));
+            );
+            let new_standing = durable.acceptor().standing();
+            if old_standing != new_standing {
+                self.report_standing(new_standing, durable.acceptor().formed(), &status);
+            }
+            // Publish the status before sending the replies: the pre-vote responder must know of a
+            // promise before any proposer can act on it.
+            self.status.send_replace(status);
             self.unpublished_request_permits.clear();
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
@@ -117,7 +118,7 @@ impl Worker {
     }
 
     /// Records and logs that the acceptor's membership status has changed to `standing`.
-    fn report_standing(&self, standing: Standing, formed: Option<&Epoch>) {
+    fn report_standing(&self, standing: Standing, formed: Option<&Epoch>, status: &AcceptorStatus) {
         match standing {
             Standing::Unformed => {}
             Standing::Member(epoch) => {
@@ -131,8 +132,7 @@ impl Worker {
                 info!("this acceptor votes once its machine is promoted");
             }
             Standing::Stranger(_) | Standing::Outdated(_) => {
-                let state = state_from_standing(standing);
-                let why = state.fault().unwrap_or_default();
+                let why = status.fault().unwrap_or_default();
                 error!("{why}");
                 self.shared.ring.note("not-member", None, why);
             }

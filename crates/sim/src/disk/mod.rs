@@ -78,7 +78,7 @@ pub struct Disk {
     aside: BTreeMap<Generation, Bytes>,
     /// Whether an acceptor keeps a damaged journal.
     pub(crate) has_old_journal: bool,
-    /// The second identity of an acceptor that could not read its journal.
+    /// The second identity of an acceptor that could not read its journal, or was replaced.
     pub(crate) standby: Option<Standby>,
     /// The checkpoint, the start and the snapshots that a learner has set aside.
     state_aside: (Option<Bytes>, Option<Bytes>, BTreeMap<Cut, Bytes>),

@@ -7,7 +7,7 @@ use super::{
     restores, rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
-use crate::{bulk, distance, fleet, slow};
+use crate::{bulk, distance, fleet, mounts, slow};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -281,6 +281,18 @@ pub const CASES: &[Case] = &[
         play: journals::an_acceptor_votes_as_the_identity_that_its_newest_epoch_names,
     },
     Case { bug: Bug::AdoptForOldEpoch, play: journals::old_news_costs_no_journal },
+    Case {
+        bug: Bug::StayReplaced,
+        play: mounts::a_returned_volume_votes_again_under_a_new_identity,
+    },
+    Case {
+        bug: Bug::ReturnUnderOldIdentity,
+        play: mounts::a_returned_volume_votes_again_under_a_new_identity,
+    },
+    Case {
+        bug: Bug::ReadmitWithAnyChange,
+        play: mounts::a_replacement_that_restarts_keeps_its_vote,
+    },
     Case { bug: Bug::HideTrimmedVotes, play: journals::a_stuck_learner_gets_trimmed_votes },
     Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
     Case { bug: Bug::DropAsideEarly, play: repairs::a_lone_learner_outlasts_read_errors },

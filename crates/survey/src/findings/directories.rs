@@ -2,12 +2,19 @@
 //! problems.
 
 use paxosd_core::types::Role;
+use paxosd_core::types::exclusion::Exclusion;
 use paxosd_http::OtherCluster;
 
 use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
 use crate::ask::{EPOCH_CHECK_NAME, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
+
+/// The advice for a cluster that has no quorum, because several acceptors have returned to
+/// directories that were replaced.
+const RETURN_TO_REPLACEMENTS_ADVICE: &str = "Only a quorum can readmit a directory that another \
+    one has replaced. If the replacements still exist, for example below the mount points, start \
+    with them, and then return to the volumes one machine at a time.";
 
 impl ClusterView<'_> {
     /// Returns whether the cluster has ever worked. If not, empty acceptors are new, and have not
@@ -27,11 +34,14 @@ impl ClusterView<'_> {
             return None;
         }
         let is_damaged = |node: &&QueriedNode| node.state().is_some_and(|it| !it.files.is_sound());
+        let is_replaced = |node: &&QueriedNode| is_excluded_as(node, Exclusion::Replaced);
+        let has_lost = singular_or_plural(&lost, "has lost", "have lost");
         let (what, first) = if lost.iter().any(is_damaged) {
             ("cannot read", "Check the disks: if the errors pass, the cluster goes on by itself.")
+        } else if lost.iter().any(is_replaced) {
+            (has_lost, RETURN_TO_REPLACEMENTS_ADVICE)
         } else {
-            let what = singular_or_plural(&lost, "has lost", "have lost");
-            (what, "If the old directories still exist, put them back.")
+            (has_lost, "If the old directories still exist, put them back.")
         };
         let text = format!(
             "Nothing can be written, and no leader can be elected: {} {what} {} data, and {need} \
@@ -138,6 +148,33 @@ impl ClusterView<'_> {
         );
         Some(finding(Kind::MixedDirectories, &foreign, text, advice))
     }
+}
+
+/// Returns the advice for an acceptor that is a member, but does not vote with its directory.
+pub(super) fn directory_advice(acceptor: &QueriedNode) -> String {
+    let command = format!("`paxosd members replace {}`", command_argument(acceptor));
+    if is_excluded_as(acceptor, Exclusion::Replaced) {
+        format!(
+            "The other acceptors readmit it after `acceptor.replace_after_ms`, if they are a \
+             quorum without it. If that setting is 0, run {command}."
+        )
+    } else if is_excluded_as(acceptor, Exclusion::ReplacedOnRootDisk) {
+        format!(
+            "If its volume is not mounted, mount it and restart the acceptor. If this directory is \
+             the right one, run {command}."
+        )
+    } else {
+        format!(
+            "If its directory was replaced, put the right one back. If it is lost, start the \
+             acceptor with an empty one and run {command}. Never copy the directory of another one."
+        )
+    }
+}
+
+/// Returns whether an acceptor gives `exclusion` as the reason why it does not vote.
+fn is_excluded_as(acceptor: &QueriedNode, exclusion: Exclusion) -> bool {
+    let reason = acceptor.state().and_then(|state| state.not_voting_because.as_ref());
+    reason.is_some_and(|reason| reason.ends_with(exclusion.reason()))
 }
 
 /// Returns whether a node belongs to another cluster with the same name.

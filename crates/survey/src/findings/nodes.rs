@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use paxosd_core::types::Role;
 
-use super::directories::is_in_same_named_cluster;
+use super::directories::{directory_advice, is_in_same_named_cluster};
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{
@@ -124,7 +124,6 @@ impl ClusterView<'_> {
                           same file.";
             return Some(finding(Kind::NodeUnhealthy, &[node], text, advice));
         }
-        let argument = command_argument(node);
         if node.target.role == Role::Acceptor && !node.target.votes {
             let text = format!("{name} runs, but it is not one of the acceptors that vote.");
             let whole = self.members_command_arguments(&[node]);
@@ -145,18 +144,14 @@ impl ClusterView<'_> {
             let why = why.trim_start_matches("journal: ").trim_start_matches("epoch: ");
             let why = why.trim_start_matches("this acceptor does not vote: ");
             let text = format!("{name} does not vote: {why}.");
-            let advice = format!(
-                "If its directory was replaced, put the right one back. If it is lost, start the \
-                 acceptor with an empty one and run `paxosd members replace {argument}`. Never \
-                 copy the directory of another one."
-            );
-            return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
+            return Some(finding(Kind::AcceptorNotVoting, &[node], text, directory_advice(node)));
         }
         let reason = reason?;
         if node.fails_health_check(CAUGHT_UP_CHECK_NAME) {
             return Some(self.learner_behind_finding(node));
         }
         let text = format!("{name} is unhealthy: {reason}.");
+        let argument = command_argument(node);
         let advice =
             format!("`paxosd logs {argument}` shows what it did. If it hangs, restart it.");
         Some(finding(Kind::NodeUnhealthy, &[node], text, advice))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxosd_core::types::exclusion::Exclusion;
 use paxosd_http::OtherCluster;
 use serde_json::json;
 
@@ -93,6 +94,25 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
     let text = "acceptor2 does not vote: its journal is damaged.";
     assert_says(&both[1], Kind::AcceptorNotVoting, text, "If its directory was replaced");
     assert_eq!(both.len(), 2, "{both:#?}");
+}
+
+#[test]
+fn an_acceptor_whose_directory_was_replaced_is_not_told_to_put_one_back() {
+    let exclude = |nodes, name, exclusion: Exclusion| {
+        let reason = format!("this acceptor does not vote: {}", exclusion.reason());
+        let state = format!(r#"{{"voting":false,"not_voting_because":"{reason}"}}"#);
+        with(nodes, name, |node| node.result = Ok(report(&state)))
+    };
+    let advice_of = |nodes: &[QueriedNode], kind: Kind| {
+        found(nodes).into_iter().find(|finding| finding.kind == kind.word()).unwrap().advice
+    };
+
+    let on_root = exclude(healthy(), "acceptor1", Exclusion::ReplacedOnRootDisk);
+    assert!(advice_of(&on_root, Kind::AcceptorNotVoting).starts_with("If its volume is not"));
+    let one = exclude(healthy(), "acceptor1", Exclusion::Replaced);
+    assert!(advice_of(&one, Kind::AcceptorNotVoting).starts_with("The other acceptors readmit"));
+    let two = exclude(one, "acceptor2", Exclusion::Replaced);
+    assert!(advice_of(&two, Kind::AcceptorsLost).contains("one machine at a time"));
 }
 
 #[test]

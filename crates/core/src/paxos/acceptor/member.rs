@@ -47,11 +47,15 @@ impl Acceptor {
     }
 
     /// Returns the reply to `Identify`. An acceptor that has lost its votes asks to be readmitted
-    /// by setting `active` without an epoch.
+    /// by setting `active` without an epoch. So does an acceptor whose directory was replaced.
     pub(super) fn identity(&self, nonce: u64) -> Identity {
+        let acceptor = self.config.me;
+        if let Some(storage) = self.storage_to_readmit() {
+            return Identity { nonce, acceptor, storage, epoch: None, active: true };
+        }
         Identity {
             nonce,
-            acceptor: self.config.me,
+            acceptor,
             storage: self.config.storage,
             epoch: self.formed().filter(|_| self.nodes_told_of_old_copy.is_none()).cloned(),
             active: if self.nodes_told_of_old_copy.is_some() {

@@ -8,9 +8,10 @@
 //!
 //! `member` decides in which epoch the acceptor votes, and `epoch_reply` turns a reply into
 //! messages. `idle` serves reads while no other request waits. `repair` deals with a damaged
-//! journal.
+//! journal, and `exclusion` with a directory that another one has replaced.
 
 mod epoch_reply;
+mod exclusion;
 mod idle;
 mod member;
 mod repair;
@@ -181,6 +182,8 @@ pub struct Acceptor {
     /// Whether the acceptor may have forgotten votes: its journal was damaged and quarantined, and
     /// it has not joined an epoch since.
     has_lost_votes: bool,
+    /// The storage id of the standby identity, if the directory has one.
+    standby_storage: Option<StorageId>,
 }
 
 /// With this many segments or more, the acceptor trims whenever it can, even a single slot.
@@ -205,6 +208,7 @@ impl Acceptor {
             format: FormatVersion::FIRST,
             is_journal_long: false,
             has_lost_votes: false,
+            standby_storage: None,
         }
     }
 

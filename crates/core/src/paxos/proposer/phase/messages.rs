@@ -266,7 +266,7 @@ impl Phase {
         shared.voters.on_reply(now, identity.acceptor);
         match self {
             Self::Forming(formation) => return formation.on_identity(shared, identity, out),
-            Self::Leading(leading) => leading.on_identity(shared, &identity),
+            Self::Leading(leading) => leading.on_identity(shared, now, &identity),
             Self::Following(_) | Self::PreVoting(_) | Self::Preparing(_) | Self::Left => {}
         }
         shared.reconcile_acceptor_identity(now, &identity, out).map(Transition::NextEpoch)

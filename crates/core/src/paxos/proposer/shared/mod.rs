@@ -317,7 +317,8 @@ impl Shared {
         }
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
-        if !membership.epoch().acceptors.contains_key(&acceptor) && !is_behind {
+        let is_listed = membership.epoch().acceptors.contains_key(&acceptor);
+        if !is_listed && !is_behind {
             // The acceptor is neither a member of the current epoch nor left behind in an earlier
             // one, so it needs no update.
             return None;
@@ -348,7 +349,7 @@ impl Shared {
                     out,
                 );
             }
-            if asks_to_rejoin || has_lost_directory {
+            if is_listed && (asks_to_rejoin || has_lost_directory) {
                 out.push(Effect::Event(Event::NotMember { acceptor }));
             }
         }

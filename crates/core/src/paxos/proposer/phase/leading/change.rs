@@ -140,6 +140,11 @@ impl MemberChange {
         &self.next_members
     }
 
+    /// Returns whether this change was begun in order to admit a new directory of `acceptor`.
+    pub(super) fn renews(&self, acceptor: AcceptorId) -> bool {
+        self.renewed_acceptors.contains(&acceptor)
+    }
+
     pub(super) const fn next_machine_table(&self) -> Option<&SealedTable> {
         self.next_machine_table.as_ref()
     }

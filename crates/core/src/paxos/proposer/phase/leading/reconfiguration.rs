@@ -123,9 +123,9 @@ impl Leading {
         file.listing_if_edit_overruled(&Members::of(shared.cluster.epoch()), next)
     }
 
-    /// Begins a membership change for acceptors that have lost their data, so that they can vote
-    /// again with an empty directory. This waits until their old directories have not been seen for
-    /// the setting `replace_after`.
+    /// Begins a membership change for acceptors that ask to vote again, because they have lost
+    /// their data or have returned with a replaced directory. This waits until the directories that
+    /// the epoch names have not been seen for the setting `replace_after`.
     pub(super) fn readmit_acceptors(
         &mut self,
         shared: &mut Shared,
@@ -152,8 +152,13 @@ impl Leading {
 
     /// Passes an acceptor's report of its data directory and epoch to the membership change in
     /// progress, which may be waiting for that report.
-    pub(crate) fn on_identity(&mut self, shared: &Shared, identity: &Identity) {
-        if let Some(change) = &mut self.member_change {
+    ///
+    /// The next epoch names the directory that has replied. So a change that is not meant to renew
+    /// this acceptor ignores a directory whose readmission is not due yet.
+    pub(crate) fn on_identity(&mut self, shared: &Shared, now: Instant, identity: &Identity) {
+        if let Some(change) = &mut self.member_change
+            && (change.renews(identity.acceptor) || !is_readmission_early(shared, now, identity))
+        {
             let format = shared.cluster.readable_format(identity.acceptor.node());
             change.on_acceptor_identity(identity, format, shared.cluster.membership());
         }
@@ -201,6 +206,18 @@ impl Leading {
             ChangeStep::GiveUp => shared.change_history.on_change_abandoned(change.status()),
         }
     }
+}
+
+/// Returns whether `identity` comes from a directory that would replace the one in the epoch before
+/// the setting `replace_after` has passed. The directory in the epoch may only be restarting.
+fn is_readmission_early(shared: &Shared, now: Instant, identity: &Identity) -> bool {
+    let Some(wait) = shared.config.settings.replace_after else { return false };
+    let named = shared.cluster.epoch().acceptors.get(&identity.acceptor);
+    let mut due = shared.voters.acceptors_asking_to_rejoin(now, wait);
+    identity.active
+        && named.is_some_and(|storage| *storage != identity.storage)
+        && !due.any(|acceptor| acceptor == identity.acceptor)
+        && !planted(Bug::ReadmitWithAnyChange)
 }
 
 /// Checks whether the members of the next epoch are ready for `change`. Asks the acceptors to
