@@ -129,7 +129,8 @@ fn recover_gives_advice_that_works_with_flags() {
     };
     let said = recover(old);
     assert!(said.contains("new names") && !said.contains("cluster.name"), "{said}");
-    assert!(recover(&new).contains("has everything now"));
+    let said = recover(&new);
+    assert!(said.contains("has everything now") && said.contains("The old token"), "{said}");
     new.start(site, "");
     new.assert_has_key(site);
 }

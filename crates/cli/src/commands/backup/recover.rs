@@ -14,6 +14,7 @@ use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::describe_keys_and_leases;
 use crate::services::restore::FoundingLearner;
+use crate::services::restore::machines::ETCD_FLAGS_NOTE;
 
 /// The hint for a new cluster that has the same name as the old cluster.
 const RENAME_CLUSTER_HINT: &str = "change `cluster.name` in the configuration of all \
@@ -58,7 +59,11 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
         };
         Failure::new(Exit::Error, format!("the old data cannot be used: {error}")).hint(hint)
     };
-    founder.restore_and_report(found.into_backup().map_err(broken)?, broken)
+    founder.restore_and_report(found.into_backup().map_err(broken)?, broken)?;
+    if founder.is_from_etcd_flags() {
+        output::print_to_stderr(ETCD_FLAGS_NOTE);
+    }
+    Ok(())
 }
 
 /// Returns the report for the operator: which data has survived, and which may be lost.

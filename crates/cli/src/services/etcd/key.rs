@@ -22,6 +22,13 @@ const EXAMPLE_TOKENS: [&str; 5] =
 /// A token with fewer random-looking characters than this is considered guessable.
 const UNGUESSABLE_TOKEN_CHARS_MIN: usize = 20;
 
+/// The warning for a member that derives its node key although it has data, as after any kind of
+/// restore. It cannot make a random key, because the other members need the same one. And the data
+/// does not show whether the old cluster had the same token.
+const KEY_FOR_OLD_DATA_WARNING: &str = "the key of the nodes is made from --initial-cluster-token \
+    again. If the old cluster had the same token, its first key works again, even if it was \
+    replaced. Then replace the key in node.key on all members";
+
 /// Creates the file with the shared key by which nodes authenticate each other, if it is missing.
 /// Also records whether the stored key is guessable.
 pub(super) fn ensure_node_key_file(
@@ -46,6 +53,11 @@ pub(super) fn ensure_node_key_file(
             .is_ok_and(|stored| stored.trim() == key_from_token(DEFAULT_CLUSTER_TOKEN));
     if !file.exists() || is_leftover_default {
         write_if_changed(&file, &format!("{key}\n"))?;
+        let has_own_ca =
+            flags.text("peer-trusted-ca-file").is_some() && !flags.is_on("peer-auto-tls");
+        if random.is_none() && !has_own_ca && dir.has_data(members.own_machine_number()) {
+            flags.add_warning(KEY_FOR_OLD_DATA_WARNING);
+        }
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
     if token.is_some() && random.is_none() && !stored.contains(&key) {

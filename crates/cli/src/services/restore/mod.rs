@@ -8,6 +8,7 @@ pub(crate) mod etcd;
 pub(crate) mod install;
 pub(crate) mod machines;
 mod owner;
+mod node_key;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -184,6 +185,7 @@ impl FoundingLearner {
                 &format!("delete {}", self.node_dir.display())
             )
         ))?;
+        self.print_node_key_note();
         self.print_restored_users_note(keys.users())
     }
 
