@@ -57,7 +57,13 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
 /// forgotten the removed member.
 fn finding_if_own_member_removed(nodes: &Nodes) -> Option<Finding> {
     let NodeListSource::File(config) = &nodes.source else { return None };
-    let local_table = member_table::load(&config.data_dir.join(Config::MEMBER_TABLE_OF_FLAGS))?;
+    // The table is beside `from-flags.yaml`, even if `PAXOSD__DATA_DIR` puts the data elsewhere.
+    let file = if config.is_from_flags() {
+        config.member_table_file(&config.machines.first()?.name)
+    } else {
+        config.data_dir.join(Config::MEMBER_TABLE_OF_FLAGS)
+    };
+    let local_table = member_table::load(&file)?;
     let name = &local_table.own().name;
     local_table.table().has_removed(local_table.own().number).then(|| Finding {
         severity: Severity::Warning,
