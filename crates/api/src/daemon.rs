@@ -11,7 +11,7 @@ use paxosd_node::neighbours::Neighbours;
 use paxosd_node::reload::{self, Reloads};
 use paxosd_node::start::{PreparedNode, RunningNode, rng};
 use paxosd_node::telemetry::LogControl;
-use paxosd_node::{Failure, HugePages, readiness};
+use paxosd_node::{Failure, HugePages, lone_machine, readiness};
 use rand_chacha::rand_core::Rng as _;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -188,6 +188,7 @@ async fn start(
     } else {
         info!(target: LOG_TARGET, node = %me.name, role = %me.role, api, monitor, peer, "serving");
     }
+    lone_machine::start(shared);
     readiness::announce(shared, roles);
     reload::start(shared, gossip, reloads);
     Ok(node)

@@ -43,6 +43,9 @@ pub(super) async fn run_callers_port(
         // (`paxosd etcd`).
         if refusal == Some(ServiceRefusal::Removed) && shared.config().is_from_flags() {
             open = None;
+        } else if refusal == Some(ServiceRefusal::CheckingPeers) {
+            // The check takes a moment at the start, and usually passes. Leave new connections in
+            // the listener's queue, so that the first callers of a new cluster get no error.
         } else {
             let listener = match open.take() {
                 Some(listener) => listener,
@@ -69,10 +72,10 @@ async fn reopen_with_retries(bind_address: &BindAddress) -> Listener {
 
 /// Returns the error response if this machine refuses callers, or `None` if the call may run.
 ///
-/// A machine refuses callers after it was removed from the cluster, or has formed a second cluster.
-/// It still serves other nodes, health probes, diagnostic calls and stale backups. It also serves
-/// membership changes and leader transfers, because its proposer may still be the leader if the
-/// cluster has no table of machines.
+/// [`ServiceRefusal`] has the reasons for which a machine refuses callers. It still serves other
+/// nodes, health probes, diagnostic calls and stale backups. It also serves membership changes and
+/// leader transfers, because its proposer may still be the leader if the cluster has no table of
+/// machines.
 #[rustfmt::skip]
 pub(super) fn error_if_machine_refuses_callers(
     shared: &Shared,

@@ -33,6 +33,7 @@ mod formed;
 mod identity;
 mod join_marker;
 mod lenient;
+mod listed_peers;
 mod locate;
 mod machines;
 mod origin;

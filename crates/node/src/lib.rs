@@ -36,6 +36,8 @@ pub mod life;
 #[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
+pub mod lone_machine;
+#[doc(hidden)]
 pub mod machines;
 #[doc(hidden)]
 pub mod member_table;

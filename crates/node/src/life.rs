@@ -34,14 +34,13 @@ pub struct SharedLife {
 }
 
 impl SharedLife {
-    /// Creates the initial membership state, from the epoch in the machine's stored table of
-    /// machines.
-    pub(super) fn of(member_table: Option<&LocalMemberTable>) -> Self {
-        let shared = Self::default();
+    /// Creates the initial membership state, from `life` and the epoch in the machine's stored
+    /// table of machines.
+    pub(super) fn of(mut life: Life, member_table: Option<&LocalMemberTable>) -> Self {
         if let Some(member_table) = member_table {
-            shared.life.send_modify(|life| life.on_epoch(member_table.own(), member_table.epoch()));
+            life.on_epoch(member_table.own(), member_table.epoch());
         }
-        shared
+        Self { life: watch::Sender::new(life), running_member_calls: Arc::default() }
     }
 
     #[must_use]
@@ -58,9 +57,15 @@ impl SharedLife {
     /// Waits until the machine's reason for refusing callers differs from `known`. If a request to
     /// change the members is still running, also waits until that request has sent its response.
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
-        // The sender is part of `self`, so the channel stays open.
-        drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);
+        self.wait_for(|life| life.refusal() != known).await;
         drop(timeout(MEMBER_CALL_RESPONSE_WAIT_MAX, self.running_member_calls.write()).await);
+    }
+
+    /// Waits until `condition` holds. It is checked whenever the machine's refusal or its check for
+    /// a second cluster changes.
+    pub(super) async fn wait_for(&self, condition: impl FnMut(&Life) -> bool) {
+        // The sender is part of `self`, so the channel stays open.
+        drop(self.life.subscribe().wait_for(condition).await);
     }
 
     /// Returns a guard that delays the disconnection of callers. A call that may remove this
@@ -79,18 +84,40 @@ impl Shared {
         let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {
             return;
         };
-        let has_changed = self.life.life.send_if_modified(|life| {
-            let before = life.refusal();
+        let mut news = None;
+        self.life.life.send_if_modified(|life| {
+            let refusal = life.refusal();
+            let check = life.second_cluster_check();
             change(life, &own);
-            life.refusal() != before
+            news = describe_change(refusal, life);
+            life.refusal() != refusal || life.second_cluster_check() != check
         });
-        if has_changed {
-            let text = match self.life.refusal() {
-                Some(why) => format!("{why}; it refuses all callers, so stop it"),
-                None => "this machine is listed again, and serves callers".to_owned(),
-            };
+        if let Some(text) = news {
             warn!(kind = EVENT_KIND, "{text}");
             self.ring.note(EVENT_KIND, None, text);
         }
+    }
+}
+
+/// Returns the warning for the log if the refusal of `life` differs from the one `before`. The
+/// normal end of the checks at a start needs no warning.
+fn describe_change(before: Option<ServiceRefusal>, life: &Life) -> Option<String> {
+    match life.refusal() {
+        now if now == before => None,
+        Some(ServiceRefusal::CheckingPeers) => None,
+        Some(why) => Some(format!("{}; it refuses all callers, so stop it", describe(why, life))),
+        None if before == Some(ServiceRefusal::Removed) => {
+            Some("this machine is listed again, and serves callers".to_owned())
+        }
+        None => None,
+    }
+}
+
+/// Returns the reason `why` the machine refuses callers, with the peer that has caused it.
+#[must_use]
+pub fn describe(why: ServiceRefusal, life: &Life) -> String {
+    match life.peer_in_other_cluster().filter(|_| why == ServiceRefusal::PeerInOtherCluster) {
+        Some(peer) => format!("{why} ({}, port {})", peer.host, peer.port),
+        None => why.to_string(),
     }
 }

@@ -21,6 +21,7 @@ use super::inbox::Inboxes;
 use super::joining::Joining;
 use super::learner::LearnerHandle;
 use super::life::SharedLife;
+use super::lone_machine;
 use super::member_table::{self, SharedMemberTable};
 use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
@@ -111,7 +112,8 @@ impl Neighbours {
         let Some(machine) = config.sharing_machine(&node.name) else { return Default::default() };
         let load = || {
             let member_table = member_table::load(config, machine);
-            let life = SharedLife::of(member_table.borrow().as_ref());
+            let life = lone_machine::life_at_start(config, machine);
+            let life = SharedLife::of(life, member_table.borrow().as_ref());
             (member_table, life)
         };
         let mut machines = self.machine_states.lock();

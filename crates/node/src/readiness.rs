@@ -145,6 +145,8 @@ fn acceptor_or_learner_fault(shared: &Shared) -> Option<&'static str> {
         None
     } else if is_second_cluster(shared) {
         Some(SECOND_CLUSTER)
+    } else if let Some(why) = lone_machine_refusal(shared) {
+        Some(why.reason())
     } else if !matches!(state, Some(AcceptorState::Voting(_))) {
         Some(
             "this machine does not vote; `paxosd why` says what to do. With etcd's flags, set \
@@ -168,6 +170,14 @@ pub fn is_second_cluster(shared: &Shared) -> bool {
     life.refusal() == Some(ServiceRefusal::SecondCluster)
         || life.may_be_second_cluster()
             && shared.neighbours.was_called_by_same_name_cluster(SECOND_CLUSTER_SUSPICION_TIME)
+}
+
+/// Returns why a machine that is alone refuses callers, unless that is because it has formed a
+/// second cluster; see [`is_second_cluster`].
+pub fn lone_machine_refusal(shared: &Shared) -> Option<ServiceRefusal> {
+    shared.life.refusal().filter(|why| {
+        matches!(why, ServiceRefusal::CheckingPeers | ServiceRefusal::PeerInOtherCluster)
+    })
 }
 
 /// Starts a task that waits until this machine is first part of a working quorum. The task then

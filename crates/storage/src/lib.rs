@@ -36,6 +36,8 @@ mod restore;
 #[doc(hidden)]
 pub mod restore_notes;
 mod scan;
+#[doc(hidden)]
+pub mod second_cluster;
 mod segments;
 mod snapshots;
 mod standby;

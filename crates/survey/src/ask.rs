@@ -26,6 +26,11 @@ pub(super) const CAUGHT_UP_CHECK_NAME: &str = "caught-up";
 /// mistake.
 pub const ONLY_CLUSTER: &str = "only-cluster";
 
+/// The name of the health check that fails on the only member of a cluster, if a peer that it is
+/// told to join belongs to another cluster.
+#[doc(hidden)]
+pub const LISTED_PEERS: &str = "listed-peers";
+
 /// The name of a health check that nodes do not report themselves. The querying side records it as
 /// failed if the node rejects its credentials, or if TLS fails on a certificate.
 pub(super) const ACCESS_CHECK_NAME: &str = "access";

@@ -46,9 +46,9 @@ mod table;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use ask::ONLY_CLUSTER;
 pub use ask::health_problem;
+#[doc(hidden)]
+pub use ask::{LISTED_PEERS, ONLY_CLUSTER};
 #[doc(hidden)]
 pub use brief::Brief;
 pub use cluster::Cluster;

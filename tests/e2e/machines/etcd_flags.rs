@@ -131,6 +131,24 @@ fn the_flag_for_the_data_wins_over_the_image_but_passes_over_no_data() {
 }
 
 #[test]
+fn the_files_of_a_drill_work_without_its_variable() {
+    let mut site = Site::new();
+    let [member] = Member::all(&mut site, "m", "http");
+    let drill = "export PAXOSD__CLUSTER__NAME=etcd-drill";
+    let printed = site.run_after(drill, &format!("etcd {} --print-config", member.flags));
+    assert!(done(&printed).contains("name: etcd-drill"), "{printed:?}");
+    site.spawn("m1", &mut site.command(drill, &format!("etcd {}", member.flags)));
+    member.put(&site);
+    site.wait_for("why --config m1.etcd/from-flags.yaml", "All is well.");
+
+    // Under another name, the file is an ordinary configuration with a file for the node key.
+    site.ok("backup saved --config m1.etcd/from-flags.yaml");
+    let ordinary = "export PAXOSD__CLUSTER__NAME=other PAXOSD__DATA_DIR=restored";
+    let said = site.run_after(ordinary, "restore saved --config m1.etcd/from-flags.yaml --name m1");
+    assert!(text(&said).contains("a replaced key works again"), "{said:?}");
+}
+
+#[test]
 fn the_state_existing_forms_no_cluster() {
     let mut site = Site::new();
     let members: [_; 3] = Member::all(&mut site, "m", "http");

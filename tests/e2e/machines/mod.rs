@@ -12,6 +12,7 @@ mod group;
 mod init_calls;
 mod library;
 mod logins;
+mod lone;
 mod member;
 mod mixed;
 mod moving;

@@ -4,13 +4,17 @@ use std::sync::atomic::Ordering;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::types::{FormatVersion, Role};
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Query};
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
-use paxosd_node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster, voter_fault};
-use paxosd_survey::ONLY_CLUSTER;
+use paxosd_node::life;
+use paxosd_node::readiness::{
+    QuorumProbe, SECOND_CLUSTER, is_second_cluster, lone_machine_refusal, voter_fault,
+};
+use paxosd_survey::{LISTED_PEERS, ONLY_CLUSTER};
 use serde::Serialize;
 use serde_json::json;
 
@@ -78,8 +82,20 @@ impl AdminService {
     }
 
     /// Returns a failed check if this machine refuses callers, for example after its removal.
+    /// Leaves out the refusals that `failed_lone_machine_check` reports.
     fn failed_membership_check(&self) -> Option<HealthCheck> {
-        Some(HealthCheck::failed("member", self.shared.life.refusal()?.reason()))
+        let why = self.shared.life.refusal()?;
+        matches!(why, ServiceRefusal::Removed | ServiceRefusal::SecondCluster)
+            .then(|| HealthCheck::failed("member", why.reason()))
+    }
+
+    /// Returns a failed check if this machine is alone, and refuses callers because of its peers.
+    /// Only the client node reports it, so that `paxosd why` has one finding for the machine.
+    fn failed_lone_machine_check(&self) -> Option<HealthCheck> {
+        let why =
+            lone_machine_refusal(&self.shared).filter(|_| self.shared.me.role == Role::Client)?;
+        let name = if why == ServiceRefusal::CheckingPeers { "started" } else { LISTED_PEERS };
+        Some(HealthCheck::failed(name, life::describe(why, &self.shared.life.get())))
     }
 
     /// Returns a failed check if this client node has not joined its cluster since it started. The
@@ -227,6 +243,7 @@ impl AdminService {
         if self.shared.me.role == Role::Proposer && is_second_cluster(&self.shared) {
             checks.push(HealthCheck::failed(ONLY_CLUSTER, SECOND_CLUSTER));
         }
+        checks.extend(self.failed_lone_machine_check());
         checks
     }
 

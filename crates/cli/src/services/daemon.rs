@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use paxosd_core::paxos::machines::FormedAlone;
 use paxosd_core::types::Role;
 use paxosd_node::{HugePages, StartOver, telemetry};
 
@@ -49,10 +50,23 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let outcome = paxosd_api::daemon::run_blocking(config, nodes, log, huge_pages);
     drop(last_lines);
     outcome.map_err(|error| {
-        let failure = if error.is::<StartOver>() { start_over() } else { Failure::from(error) };
+        let failure = match error.downcast_ref() {
+            Some(refusal) => formed_alone_failure(refusal),
+            None if error.is::<StartOver>() => start_over(),
+            None => Failure::from(error),
+        };
         force_exit_after_timeout(failure.exit);
         failure
     })
+}
+
+/// Returns the error for the only member of a cluster that is told to join another cluster.
+fn formed_alone_failure(refusal: &FormedAlone) -> Failure {
+    Failure::new(Exit::Usage, refusal.to_string())
+        .hint("to join that cluster, give this member an empty data directory")
+        .append_hint(
+            "to keep this member's data, stop that member or take it out of --initial-cluster",
+        )
 }
 
 /// Returns the nodes that `args` select. Each comes with the `Origin` by which the node finds its

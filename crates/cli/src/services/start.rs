@@ -27,7 +27,11 @@ pub(crate) fn decide_start_querying_peers(
     loop {
         match Start::decide(directory, order, peers) {
             Start::Ask => peers = query_peers()?,
-            start @ (Start::Form | Start::Join | Start::Resume | Start::Refuse(_)) => {
+            start @ (Start::Form
+            | Start::Join
+            | Start::Resume
+            | Start::ResumeAndAsk
+            | Start::Refuse(_)) => {
                 return Ok(start);
             }
         }
@@ -72,7 +76,7 @@ pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Res
         .join(&mut received_table)
     };
     match decide_start_querying_peers(directory, order, query_peers)? {
-        Start::Resume => Ok(()),
+        Start::Resume | Start::ResumeAndAsk => Ok(()),
         Start::Refuse(StartRefusal::NotListed) => {
             Err(Failure::new(Exit::Refused, format!("the cluster does not list {}", own.name))
                 .hint("a removed machine needs a new folder from `paxosd init HOST --add`"))

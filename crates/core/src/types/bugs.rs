@@ -652,6 +652,19 @@ bugs! {
     /// An accidentally formed second cluster keeps serving after a member of the original cluster
     /// has contacted it.
     ServeSecondCluster,
+    /// An empty machine that forms a cluster alone serves callers without listening for the members
+    /// of an older cluster.
+    ServeBeforeListening,
+    /// An accidentally formed second cluster serves callers again after a restart.
+    ForgetSecondCluster,
+    /// The only member of a cluster refuses to start if it is told to join machines that are not
+    /// running.
+    RefuseLongerList,
+    /// The only member of a cluster starts although a listed peer belongs to another cluster.
+    ServeBesideListedCluster,
+    /// The only member of a cluster ignores a listed peer of another cluster that responds only
+    /// after the start.
+    AskListedPeersOnce,
     /// An outdated configuration file that lists a removed machine evicts the machine that now has
     /// the same address.
     OldLineEvicts,

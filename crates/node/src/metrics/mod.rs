@@ -190,7 +190,7 @@ pub struct Gauges {
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
     /// Whether this node's machine refuses all callers: 1 or 0. It does so if it was removed from
-    /// the cluster, or has formed a second cluster by mistake.
+    /// the cluster, or is alone although another cluster may claim it.
     #[doc(hidden)]
     pub refuses_callers: Gauge,
     /// How many nodes this node reaches only through a relay.
@@ -601,7 +601,7 @@ impl Gauges {
         );
         registry.register(
             "refuses_callers",
-            "Whether this machine was removed, or has formed a second cluster",
+            "Whether this machine was removed, or is alone and must not serve",
             self.refuses_callers.clone(),
         );
         registry.register("detours", "Nodes reached only through a relay", self.detours.clone());

@@ -22,6 +22,7 @@ use paxosd_core::types::{
 use rand::RngExt;
 
 use super::{GROUPS, group};
+use super::lone::LoneChecks;
 use crate::acceptor_host::AcceptorHost;
 use crate::disk::Disk;
 use crate::gossip::CLOCK_MS;
@@ -42,6 +43,7 @@ pub(super) struct Computer {
     pub(super) file: Vec<Machine>,
     pub(super) member_table: Option<LocalMemberTable>,
     pub(super) life: Life,
+    pub(super) checks: LoneChecks,
     /// The list of its last start.
     pub(super) last_list: Vec<NamedAddress>,
     /// Whether its directory says that it has begun to join.
@@ -95,6 +97,7 @@ impl Computer {
             file,
             member_table: None,
             life: Life::default(),
+            checks: LoneChecks::default(),
             last_list: Vec::new(),
             is_joining: false,
             is_apart: false,
@@ -117,6 +120,7 @@ impl Computer {
 
     pub(super) fn start(&mut self, now: Instant, rng: &mut SimRng) {
         let members = members_of(&self.machines());
+        self.life = self.checks.start(now);
         let settings =
             GatewaySettings { retry: TIMEOUT, in_flight_max: 64, message_bytes_max: 1024 };
         let client = GatewayConfig { me: self.own.client(), settings };

@@ -2,7 +2,8 @@
 //! core's decision.
 
 use paxosd_core::paxos::machines::{
-    Directory, Intent, List, NamedAddress, Order, Peers, Start, StartRefusal, is_address_of_another,
+    Directory, Intent, List, NamedAddress, Order, Peers, SecondClusterCheck, Start, StartRefusal,
+    is_address_of_another,
 };
 use paxosd_core::types::machines::{Machine, PeerAddress};
 
@@ -30,6 +31,7 @@ impl Fleet {
     /// Stops the machine, and starts it with `flags`.
     pub(super) fn launch(&mut self, number: u64, flags: &Flags) -> Result<(), StartRefusal> {
         self.crash(number, None);
+        self.computer(number).checks.listed_peers.clear();
         let (directory, order) = self.computer(number).facts(flags);
         let (mut peers, mut entry) = (Peers::NotAsked, None);
         loop {
@@ -54,10 +56,17 @@ impl Fleet {
                     assert!(order.list == List::Alone, "a machine that was joining forms nothing");
                     (computer.file, computer.member_table) = (vec![computer.own.clone()], None);
                     (computer.is_apart, computer.starts_at) = (true, Some(now));
+                    computer.checks.stored = SecondClusterCheck::without_data(true, true);
                     return Ok(());
                 }
                 Start::Resume => {
                     computer.follow(flags);
+                    computer.starts_at = Some(now);
+                    return Ok(());
+                }
+                Start::ResumeAndAsk => {
+                    let others = flags.list.iter().filter(|(name, _)| *name != flags.name);
+                    computer.checks.listed_peers = others.map(|(_, peer)| peer.clone()).collect();
                     computer.starts_at = Some(now);
                     return Ok(());
                 }
@@ -73,6 +82,7 @@ impl Computer {
         let others: Vec<_> = others.iter().map(named).collect();
         let directory = match (self.voted_in > 0, &self.member_table) {
             (true, Some(it)) if it.table().has_removed(self.own.number) => Directory::Removed,
+            (true, None) if others.is_empty() => Directory::LoneMember,
             (true, _) => Directory::Member,
             (false, _) if self.is_joining => Directory::Joining,
             (false, Some(_)) if !others.is_empty() => Directory::Wiped,

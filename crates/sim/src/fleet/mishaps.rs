@@ -153,11 +153,11 @@ impl Fleet {
         assert!(self.launch(number, flags).is_ok(), "a member with data starts with any list");
     }
 
-    fn give_empty_disks(&mut self, own: &Machine) {
+    pub(super) fn give_empty_disks(&mut self, own: &Machine) {
         self.computers.insert(own.number, Computer::new(own.clone(), Vec::new(), &mut self.rng));
     }
 
-    fn keep_writing_at(&mut self, number: u64, span: Duration) {
+    pub(super) fn keep_writing_at(&mut self, number: u64, span: Duration) {
         let end = self.now + span;
         while self.now < end {
             self.submit_at(number);

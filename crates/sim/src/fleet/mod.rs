@@ -12,6 +12,7 @@ mod computer;
 mod coordination;
 mod file_edits;
 mod launch;
+mod lone;
 mod mishaps;
 mod operator;
 
@@ -31,6 +32,7 @@ pub(crate) use self::cases::*;
 use self::computer::Computer;
 use self::coordination::Forward;
 pub(crate) use self::file_edits::*;
+pub(crate) use self::lone::*;
 pub(crate) use self::operator::run;
 use crate::host::{Arrival, Host, Output};
 use crate::oracle::OperationId;
@@ -176,6 +178,7 @@ impl Fleet {
             let now = self.now;
             if self.steps.is_multiple_of(STEPS_PER_ROUND) {
                 self.start_or_fail(number);
+                self.run_lone_checks(number);
                 self.connect(number);
                 self.run_coordinator_round(number);
             }

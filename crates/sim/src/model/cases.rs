@@ -41,6 +41,20 @@ pub const CASES: &[Case] = &[
         bug: Bug::ServeSecondCluster,
         play: fleet::a_second_cluster_ends_when_the_first_reaches_it,
     },
+    Case {
+        bug: Bug::ServeBeforeListening,
+        play: fleet::a_wiped_first_machine_listens_before_it_serves,
+    },
+    Case { bug: Bug::ForgetSecondCluster, play: fleet::a_second_cluster_remembers_its_refusal },
+    Case {
+        bug: Bug::RefuseLongerList,
+        play: fleet::a_lone_member_starts_with_a_longer_list_and_grows,
+    },
+    Case {
+        bug: Bug::ServeBesideListedCluster,
+        play: fleet::a_lone_member_does_not_start_beside_a_listed_cluster,
+    },
+    Case { bug: Bug::AskListedPeersOnce, play: fleet::a_lone_member_keeps_asking_its_listed_peers },
     Case { bug: Bug::OldLineEvicts, play: fleet::an_old_file_evicts_nobody },
     Case { bug: Bug::ApplyHalfAnEdit, play: fleet::an_old_file_evicts_nobody },
     Case { bug: Bug::MoveByShiftedName, play: fleet::shifted_names_move_nobody },

@@ -7,7 +7,7 @@ use paxosd_http::OtherCluster;
 
 use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
-use crate::ask::{EPOCH_CHECK_NAME, QueriedNode, QueryFailure};
+use crate::ask::{EPOCH_CHECK_NAME, LISTED_PEERS, ONLY_CLUSTER, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
 
 /// The advice for a cluster that has no quorum, because several acceptors have returned to
@@ -66,6 +66,42 @@ impl ClusterView<'_> {
             self.incomplete_restore_finding().or_else(|| self.foreign_directories_finding())?;
         let severity = if self.can_write() { Severity::Warning } else { found.severity };
         Some(Finding { severity, ..found })
+    }
+
+    /// Returns a finding if the machine of `node` runs a cluster of its own, although another
+    /// cluster claims it.
+    pub(super) fn separate_cluster_finding(&self, node: &QueriedNode) -> Option<Finding> {
+        let machine = self.members_command_arguments(&[node]);
+        if node.fails_health_check(LISTED_PEERS) {
+            let why = node.unhealthy_reason()?.replacen(&format!("{LISTED_PEERS}: "), "", 1);
+            let text = format!("{machine} refuses all callers: {why}.");
+            let advice = format!(
+                "If {machine} has the right data, stop that member or take it out of \
+                 `--initial-cluster`, and restart {machine}. If not, save its data with `paxosd \
+                 backup FILE --stale`, stop it, and start it with an empty directory."
+            );
+            return Some(finding(Kind::OtherCluster, &[node], text, advice));
+        }
+        if !node.fails_health_check(ONLY_CLUSTER) {
+            return None;
+        }
+        let text = format!(
+            "{machine} has formed a new, empty cluster, but the members of an older one have \
+             called it."
+        );
+        let rejoin = if self.was_started_with_etcd_flags() {
+            "Then run `etcdctl member remove` and `etcdctl member add` at another member, and \
+             start it with the flags that this prints."
+        } else {
+            "Then start it with a file that lists today's machines."
+        };
+        let advice = format!(
+            "If {machine} has lost its disk, save what callers have written to it since then with \
+             `paxosd backup FILE --stale`, stop it, and delete its new data. {rejoin} If the old \
+             cluster is no longer needed, stop its members, delete {machine}.second-cluster if \
+             the data directory has that file, and restart {machine}."
+        );
+        Some(finding(Kind::OtherCluster, &[node], text, advice))
     }
 
     /// Detects an incomplete restore: a learner was restored and acceptors were emptied, but some

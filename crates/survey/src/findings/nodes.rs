@@ -8,8 +8,8 @@ use super::directories::{directory_advice, is_in_same_named_cluster};
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{
-    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, CAUGHT_UP_CHECK_NAME, EPOCH_CHECK_NAME, ONLY_CLUSTER,
-    QueriedNode, QueryFailure,
+    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, CAUGHT_UP_CHECK_NAME, EPOCH_CHECK_NAME, QueriedNode,
+    QueryFailure,
 };
 use crate::cluster::Finding;
 use crate::measured::count_as_f64;
@@ -96,24 +96,8 @@ impl ClusterView<'_> {
             );
             return Some(finding(Kind::NodeUnhealthy, &[node], text, advice));
         }
-        if node.fails_health_check(ONLY_CLUSTER) {
-            let machine = self.members_command_arguments(&[node]);
-            let text = format!(
-                "{machine} has formed a new, empty cluster, but the members of an older one still \
-                 call it."
-            );
-            let advice = format!(
-                "If {machine} has lost its disk, save what callers have written to it since then \
-                 with `paxosd backup FILE`, stop it, and delete its new data. {} If the old \
-                 cluster is no longer needed, stop its members, and restart {machine}.",
-                if self.was_started_with_etcd_flags() {
-                    "Then run `etcdctl member remove` and `etcdctl member add` at another member, \
-                     and start it with the flags that this prints."
-                } else {
-                    "Then start it with a file that lists today's machines."
-                }
-            );
-            return Some(finding(Kind::OtherCluster, &[node], text, advice));
+        if let Some(finding) = self.separate_cluster_finding(node) {
+            return Some(finding);
         }
         if node.fails_health_check(ACCESS_CHECK_NAME) {
             let why = reason?.replacen("access: ", "", 1);

@@ -103,10 +103,5 @@ pub(super) fn start_refusal_failure(
         StartRefusal::LoneRestore => usage_error(why.to_string()).hint(
             "restore on each member with its --name, and with all members in --initial-cluster",
         ),
-        StartRefusal::FormedAlone => usage_error(why.to_string())
-            .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`")
-            .append_hint(
-                "if the others have joined this member, start it once with the state `new`",
-            ),
     }
 }

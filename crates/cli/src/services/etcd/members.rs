@@ -49,6 +49,10 @@ pub(super) struct Members {
     /// The addresses that are new in `--initial-cluster` and belong to no known machine.
     #[serde(skip)]
     pub(super) unknown_peers: Vec<PeerAddress>,
+    /// The other members in `--initial-cluster`, if the running machine must ask them for their
+    /// cluster. That is the case if it is the only member, and is told to join them.
+    #[serde(skip)]
+    pub(super) peers_to_ask: Vec<PeerAddress>,
 }
 
 /// The name of the cluster that this member has joined, and this member's entry in that cluster's

@@ -8,7 +8,7 @@
 //! - `facts` summarises all this for the core, which decides whether to form, join or resume a
 //!   cluster.
 //! - `urls` and `auto_tls` rewrite some flags. `ports` and `settings` then translate the flags into
-//!   settings.
+//!   settings. `variables` adds the settings that the environment overrides.
 //! - `new_flags` generates flags for the members of a restored cluster.
 
 mod auto_tls;
@@ -25,6 +25,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod urls;
+mod variables;
 
 use std::fs::{self, File};
 
@@ -68,8 +69,8 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
         request_join(flags.clone(), members, &dir, &mut lock, &env)
     })?;
     let config = config_from_flags(&mut flags, &members, &dir, &env)?;
-    let text = config.text();
     dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine_name())?;
+    let text = variables::text_with_variables(&config, &env);
     if flags.is_on("print-config") {
         for warning in &flags.warnings {
             output::print_to_stderr(&format!("warning: {warning}"));
@@ -84,7 +85,7 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     if let Some(line) = own.and_then(MachineConfig::line) {
         members.update_sole_member_address(line.address);
     }
-    dir.write_startup_files(&members, &mut flags, text, &env)?;
+    dir.write_startup_files(&members, &mut flags, &text, &env)?;
     if let Some(own) = own {
         auto_tls::write_auto_certificates(&flags, &dir, own)
             .map_err(|error| Failure::io("make a certificate", &error))?;
@@ -118,7 +119,15 @@ fn decide_start(
         Start::Refuse(StartRefusal::NobodyToAsk) if flags.is_on("print-config") => {}
         Start::Refuse(why) => return Err(facts::start_refusal_failure(why, &members, dir)),
         Start::Join => flags.override_value("initial-cluster-state", "existing".to_owned()),
-        Start::Ask | Start::Form | Start::Resume => {}
+        Start::ResumeAndAsk if !flags.is_on("print-config") => {
+            let (_, others) = Members::from_flags(flags)?.own_and_other_addresses();
+            members.peers_to_ask = others.into_iter().map(|(_, address)| address).collect();
+            flags.add_warning(
+                "this is the only member so far, and it serves its data unless a listed member \
+                 belongs to another cluster; `etcdctl member add` adds the others",
+            );
+        }
+        Start::Ask | Start::Form | Start::Resume | Start::ResumeAndAsk => {}
     }
     Ok(members)
 }
@@ -215,7 +224,13 @@ fn flags_to_config_yaml(
         document.set("acceptor", "replace_on_root_disk", true);
     }
     let run = format!("# paxosd run --config FILE --name {}", members.own_machine_name());
-    Ok(format!("{GENERATED_CONFIG_HEADER}\n{run}\n{}", document.to_yaml()))
+    let is_https = flags.urls("listen-peer-urls")?.iter().any(|url| url.is_https);
+    let peers: String = members
+        .peers_to_ask
+        .iter()
+        .map(|peer| Config::listed_peer_comment(peer, is_https))
+        .collect();
+    Ok(format!("{GENERATED_CONFIG_HEADER}\n{run}\n{peers}{}", document.to_yaml()))
 }
 
 /// Returns the failure for an invalid flag, with exit code 2.

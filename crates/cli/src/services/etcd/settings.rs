@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use paxosd_config::Unit;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_yaml::{Mapping, Value};
 
 use super::{DataDir, Flags};
@@ -20,7 +20,7 @@ const HISTORY_REVISIONS_MAX: u64 = 1_000_000_000_000;
 
 /// A YAML configuration under construction. Settings keep their insertion order, and a setting
 /// whose value is `None` is left out.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ConfigDocument(Mapping);
 
 impl ConfigDocument {
@@ -34,6 +34,13 @@ impl ConfigDocument {
         let Some((key, value)) = yaml_entry_unless_null(key, value) else { return };
         let section = self.0.entry(section.into()).or_insert_with(|| Mapping::new().into());
         section.as_mapping_mut().expect("no other key has a section's name").insert(key, value);
+    }
+
+    /// Removes `section.key`, so that the setting has its default.
+    pub(super) fn remove(&mut self, section: &str, key: &str) {
+        if let Some(section) = self.0.get_mut(section).and_then(Value::as_mapping_mut) {
+            section.shift_remove(key);
+        }
     }
 
     pub(super) fn to_yaml(&self) -> String {
@@ -114,9 +121,9 @@ fn translate_size_limit_flags(
     // (base64 adds a third), the request into a message between nodes (a frame), and the frame into
     // a journal segment.
     let request = (write.unwrap_or(0) / 3 * 4).next_multiple_of(MIB) + MIB;
-    let frame = Some(request + MIB).filter(|bytes| *bytes > 16 * MIB);
     // Never lower the frame size: values that were written under earlier flags must still fit.
-    let frame = frame.max(dir.previous_frame_bytes_max());
+    let frame = Some(request + MIB).max(dir.previous_frame_bytes_max());
+    let frame = frame.filter(|bytes| *bytes > 16 * MIB);
     document.set("limits", "request_bytes", Some(request).filter(|bytes| *bytes > 8 * MIB));
     document.set("limits", "frame_bytes_max", frame);
     document.set("journal", "segment_bytes", frame);

@@ -116,7 +116,53 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     start("one", "").unwrap();
     assert_eq!(fs::read_to_string(copied).unwrap(), "copy\n");
     fs::create_dir_all(root.path().join("one/learner1/data")).unwrap();
-    assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
+    let (lone, _) = start("one", &existing).unwrap();
+    let ports: Vec<u16> = lone.listed_peers().iter().map(|peer| peer.port).collect();
+    assert_eq!((lone.machines.len(), ports), (1, vec![2, 3]));
+    assert_eq!(start("one", THREE).unwrap().0.listed_peers(), []);
+}
+
+#[test]
+fn a_key_from_the_token_gets_a_warning_only_beside_old_data() {
+    let own_ca = "--listen-peer-urls https://h:1 --peer-cert-file c --peer-key-file k \
+                  --peer-trusted-ca-file a --initial-cluster a=https://h:1,b=https://h:2";
+    for (has_data, more, warns) in
+        [(true, THREE, true), (false, THREE, false), (true, "", false), (true, own_ca, false)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        if has_data {
+            fs::create_dir_all(dir.path().join("learner1/data")).unwrap();
+        }
+        let line = format!("--name a --data-dir {} {more}", dir.path().display());
+        let starts = [(); 2].map(|()| translated(&line).unwrap().1.contains("works again"));
+        assert_eq!(starts, [warns, false], "{has_data} {more}");
+    }
+}
+
+#[test]
+fn the_file_has_the_settings_that_variables_override() {
+    let (plain, _) = translated("").unwrap();
+    assert_eq!(variables::text_with_variables(&plain, &Env::new()), plain.text());
+    let env = Env::from(
+        [
+            ("PAXOSD__CLUSTER__NAME", "007"),
+            ("PAXOSD__CLIENT__TIMEOUT_MS", "9s"),
+            ("PAXOSD__LOG__LEVEL", "debug"),
+            ("PAXOSD__API__OPEN_MEMBER_LIST", "false"),
+            ("PAXOSD__ETCD__METRICS", "false"),
+            ("PAXOSD__LIMITS__THREADS", ""),
+            ("PAXOSD__DATA_DIR", "elsewhere"),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned())),
+    );
+    let running = Config::parse(String::new(), plain.text().to_owned(), &env).unwrap();
+    let text = variables::text_with_variables(&running, &env);
+    let read = Config::parse(String::new(), text, &Env::new()).unwrap();
+    assert_eq!((&*read.cluster.name, read.client.timeout_ms), ("007", 9000));
+    assert_eq!((&read.log, &read.api, &read.etcd), (&running.log, &running.api, &running.etcd));
+    assert_eq!(read.limits, plain.limits);
+    assert_eq!(read.data_dir, std::path::absolute("elsewhere").unwrap());
+    assert!(read.text().lines().take(2).eq(plain.text().lines().take(2)));
 }
 
 #[test]

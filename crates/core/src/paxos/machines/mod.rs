@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::draft::MembershipDraft;
 pub use self::edit::{File, VoidLine};
-pub use self::life::{Life, ServiceRefusal};
+pub use self::life::{FormedAlone, Life, PeerCluster, SecondClusterCheck, ServiceRefusal};
 pub use self::member_table::{LocalMemberTable, Notes};
 pub use self::start::{
     Directory, Intent, List, NamedAddress, Order, Peers, Start, StartRefusal, is_address_of_another,

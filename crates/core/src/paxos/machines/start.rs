@@ -94,6 +94,10 @@ pub enum Start {
     Join,
     /// Continue with the existing data.
     Resume,
+    /// Continue with the data of a single-machine cluster, although the machine is told to join
+    /// others. The operator may be about to add them, or may have the wrong data. So the running
+    /// machine asks them; see [`Life::on_listed_peers`](super::Life::on_listed_peers).
+    ResumeAndAsk,
     /// Exit with an error.
     Refuse(StartRefusal),
 }
@@ -114,9 +118,6 @@ pub enum StartRefusal {
     /// machines too. Each machine would form a cluster of its own.
     #[error("the restore had other members than these flags")]
     LoneRestore,
-    /// The machine's data belongs to another cluster than the one that it is told to join.
-    #[error("this member has formed a cluster alone, so it cannot join others")]
-    FormedAlone,
 }
 
 impl Directory {
@@ -154,9 +155,10 @@ impl Start {
             }
             (Directory::LoneRestore | Directory::Restored, _) => Self::Form,
             (Directory::Removed, _) => Self::Resume,
-            (Directory::LoneMember, _) if is_told_to_join => {
-                Self::Refuse(StartRefusal::FormedAlone)
+            (Directory::LoneMember, _) if is_told_to_join && planted(Bug::RefuseLongerList) => {
+                Self::Refuse(StartRefusal::NobodyToAsk)
             }
+            (Directory::LoneMember, _) if is_told_to_join => Self::ResumeAndAsk,
             (_, Peers::NotAsked) if order.list == List::Strangers => Self::Ask,
             _ => Self::Resume,
         }
@@ -228,8 +230,9 @@ mod tests {
                 check("data waits for nobody", !directory.has_data() || peers == Peers::NotAsked);
             }
             if directory.has_data() {
-                let would_split = directory == LoneRestore && !is_alone
-                    || directory == LoneMember && !is_alone && !is_new;
+                let would_split = directory == LoneRestore && !is_alone;
+                let must_ask = directory == LoneMember && !is_alone && !is_new && !is_refused;
+                check("a lone member asks first", (start == Start::ResumeAndAsk) == must_ask);
                 let is_restored = matches!(directory, Restored | LoneRestore);
                 check("data wins", is_refused == (would_split || order.has_address_of_another));
                 check("data does not join", start != Start::Join);
@@ -241,7 +244,7 @@ mod tests {
             }
             let may_form = directory == Empty || directory == Wiped && !is_alone;
             check("only a new machine forms", (start == Start::Form) == (is_new && may_form));
-            check("only data resumes", start != Start::Resume);
+            check("only data resumes", !matches!(start, Start::Resume | Start::ResumeAndAsk));
             if start != Start::Form {
                 let is_welcome = matches!(peers, Peers::Listed | Peers::NoTable) && !is_alone;
                 let may_join = is_welcome || order.intent == Intent::JoinByFile;

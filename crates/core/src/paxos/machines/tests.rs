@@ -157,6 +157,38 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
 }
 
 #[test]
+fn a_stored_refusal_outlasts_the_listening_but_not_a_restore() {
+    let mut lone = fixture::epoch();
+    lone.acceptors = lone.acceptors.into_iter().take(1).collect();
+    let restored = Epoch { acceptors: lone.acceptors.clone(), ..successor(&lone, &[2], 9) };
+    let refusal = |own_epoch: &Epoch| {
+        let mut life = Life::at_start(SecondClusterCheck::Failed, false);
+        assert_eq!(life.refusal(), Some(ServiceRefusal::SecondCluster));
+        life.on_epoch(&machine(1), own_epoch);
+        life.on_listened();
+        life.refusal()
+    };
+    assert_eq!([refusal(&lone), refusal(&restored)], [Some(ServiceRefusal::SecondCluster), None]);
+}
+
+#[test]
+fn a_lone_member_accepts_peers_of_its_own_cluster_and_stops_asking_when_it_has_grown() {
+    let mut lone = fixture::epoch();
+    lone.acceptors = lone.acceptors.into_iter().take(1).collect();
+    let peer = |founded| [PeerCluster { address: machine(2).address, founded }];
+    let mut life = Life::at_start(SecondClusterCheck::Passed, true);
+    life.on_epoch(&machine(1), &lone);
+    assert_eq!(life.refusal(), Some(ServiceRefusal::CheckingPeers));
+    assert_eq!(life.on_listed_peers(&peer(lone.id().founded)), Ok(()));
+    assert!(life.refusal().is_none() && life.asks_listed_peers());
+
+    let grown = Epoch { machines: epoch().machines, ..successor(&lone, &[2], 9) };
+    life.on_epoch(&machine(1), &grown);
+    assert_eq!(life.on_listed_peers(&peer(epoch().id().founded)), Ok(()));
+    assert!(life.refusal().is_none() && !life.asks_listed_peers());
+}
+
+#[test]
 fn a_replacement_that_is_taken_back_deletes_nobody() {
     let mut member_table = LocalMemberTable::new(epoch(), machine(1), &[machine(1)]).unwrap();
     member_table.on_file(&File { replaced: vec![3], ..file(&[machine(1), machine(4)]) });
