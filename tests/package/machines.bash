@@ -11,7 +11,7 @@ as_admin() {
 admin() { on admin '. paxosd-cluster/admin/env; token=$(cat "$PAXOSD_TOKEN_FILE"); '"$1"; }
 
 # bring PATH MACHINE: the containers have no ssh, so this does the work of scp.
-bring() { on admin "tar -C ${1%/*} -c ${1##*/}" | on "$2" 'tar -x'; }
+bring() { on admin "tar -C ${1%/*} -hc ${1##*/}" | on "$2" 'tar -x'; }
 
 # start_machines NAME...: as the page shows it for the first.
 start_machines() {
@@ -88,7 +88,7 @@ are_members 'machine1, machine2, machine4, machine5, machine6'
 
 as_admin 'paxosd members remove machine1 machine2' >/dev/null
 for machine in machine1 machine2; do on "$machine" "systemctl disable --now paxosd@$machine"; done
-admin "sed -i '/name: machine[12],/d' \$PAXOSD_CONFIG"
+admin "! grep 'name: machine[12],' \$PAXOSD_CONFIG"
 give_file machine4 machine5 machine6
 are_members 'machine4, machine5, machine6'
 admin 'touch enough'

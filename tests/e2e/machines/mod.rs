@@ -1,5 +1,6 @@
 //! Clusters that `paxosd init` has prepared. Each machine has a loopback address of its own.
 
+mod admin_file;
 mod aged;
 mod archive;
 mod busy;
@@ -48,7 +49,7 @@ fn a_single_machine_serves_only_callers_with_tls_and_a_token() {
     let told = site.ok("init 127.0.0.11");
     assert!(told.contains("systemctl enable --now paxosd@machine1"), "{told}");
     let files = fs::read_dir(site.path("paxosd-cluster/machine1")).unwrap().map(Result::unwrap);
-    let modes = files.map(|it| it.metadata().unwrap().permissions().mode() & 0o777);
+    let modes = files.map(|file| file.path().metadata().unwrap().permissions().mode() & 0o777);
     assert_eq!(modes.collect::<Vec<_>>(), [0o600; 5]);
     let token = fs::read(site.path("paxosd-cluster/admin/token")).unwrap();
     for line in ["init 127.0.0.12", "init 127.0.0.11 --add", "init 127.0.0.12 --replace machine7"] {

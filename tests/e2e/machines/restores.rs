@@ -114,6 +114,7 @@ fn a_drill_leaves_the_running_cluster_its_files_and_its_archive_alone() {
     start_archiver(&site, "true").stop();
     let urls = r#"s|host: "127.0.0.12"|&, client_urls: ["https://real.test:1"]|"#;
     sh(&site, &format!("sed -i '{urls}' {ADMIN_FILE}"));
+    site.ok(&format!("members --config {ADMIN_FILE}"));
     let files = "find paxosd-cluster archive -type f | sort | xargs cksum";
     let before = sh(&site, files);
     let refused = text(&site.run("init --restore --drill 127.0.0.21 127.0.0.12"));

@@ -67,9 +67,22 @@ impl Site {
 
     /// Runs the machine or node `name` with the file `cluster.yaml` of `dir`.
     pub(super) fn launch(&mut self, program: &Path, name: &str, dir: &Path) {
+        self.replace_broken_links(dir);
         let mut command = Command::new(program);
         command.args(["run", "--config", "cluster.yaml", "--name", name]).env_clear();
         self.spawn(name, command.current_dir(dir));
+    }
+
+    /// Tests move a machine's directory out of `paxosd-cluster`, which breaks its links to `admin`.
+    /// This puts copies of those files into `dir`, as `scp -r` would have done.
+    fn replace_broken_links(&self, dir: &Path) {
+        for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+            if entry.path().is_symlink() && !entry.path().exists() {
+                fs::remove_file(entry.path()).unwrap();
+                let original = self.path("paxosd-cluster/admin").join(entry.file_name());
+                fs::copy(original, entry.path()).unwrap();
+            }
+        }
     }
 
     /// Runs `command` as the machine `name`.

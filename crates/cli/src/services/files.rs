@@ -1,6 +1,6 @@
 //! Writes the files and directories that hold secrets, for `init` and `certs`.
 
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -17,6 +17,13 @@ pub(crate) fn write_private_file(dir: &Path, name: &str, text: &str) -> Result<(
     let file = dir.join(name);
     replace_private(&file, text.as_bytes())
         .map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
+}
+
+/// Copies the text file `from` to the file `name` in `dir`.
+pub(crate) fn copy_private_file(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
+    let text = fs::read_to_string(from)
+        .map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
+    write_private_file(dir, name, &text)
 }
 
 pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Failure> {

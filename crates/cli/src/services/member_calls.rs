@@ -1,4 +1,4 @@
-//! Sends the requests that add machines to the cluster or remove them.
+//! Sends the requests that read the table of machines, add machines to it, or remove them.
 
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ use crate::output::exit::{Exit, Failure};
 /// The timeout for the readiness probe of a proposer, and the extra time allowed for a response to
 /// arrive.
 const NETWORK_DELAY_ALLOWANCE: Duration = Duration::from_secs(2);
+
+/// How long the leader may take to confirm the table of machines with a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a request to change the machines has failed.
 pub(crate) enum CallFailure {
@@ -35,6 +38,39 @@ pub(crate) async fn send_member_call(
     call: MemberCall,
     timeout: Duration,
 ) -> Result<TableEpoch, CallFailure> {
+    let response = post_call(client, proposers, call, timeout).await?;
+    outcome_of(response)?
+        .ok_or_else(|| CallFailure::NotApplied("it has changed nothing".to_owned()))
+}
+
+/// Returns the newest epoch with its table of machines, or `None` if the cluster has no table.
+pub(crate) async fn read_table(
+    client: &HttpClient,
+    proposers: &[Endpoint],
+) -> Result<Option<TableEpoch>, Failure> {
+    let outcome = match post_call(client, proposers, MemberCall::Read, READ_TIMEOUT).await {
+        // Only a cluster without a table gives these refusals.
+        Ok(CallResponse {
+            result: Err(CallRefusal::Format | CallRefusal::FilesDiffer), ..
+        }) => Ok(None),
+        response => response.and_then(outcome_of),
+    };
+    outcome.map_err(|failure| match failure {
+        // A read changes nothing, even if its response is lost.
+        CallFailure::Unknown(why) => CallFailure::NotApplied(why).into(),
+        CallFailure::NotApplied(_) | CallFailure::Refused(_) | CallFailure::NoSuchMachine => {
+            failure.into()
+        }
+    })
+}
+
+/// Sends `call` to the first of `proposers` that reaches a leader, and returns its response.
+async fn post_call(
+    client: &HttpClient,
+    proposers: &[Endpoint],
+    call: MemberCall,
+    timeout: Duration,
+) -> Result<CallResponse, CallFailure> {
     let proposer = first_connected_proposer(client, proposers).await?;
     let path = proposer.prefixed_path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
     let body = json!(CallRequest { call, has_begun: None }).to_string();
@@ -48,15 +84,19 @@ pub(crate) async fn send_member_call(
         }
         Err(error) => return Err(CallFailure::Unknown(error.to_string())),
     };
-    let Ok(response) = serde_json::from_slice::<CallResponse>(&reply.body) else {
+    serde_json::from_slice(&reply.body).map_err(|_| {
         let why = reason(&reply.body).unwrap_or(reply.status.to_string());
-        return Err(match reply.status {
+        match reply.status {
             StatusCode::NOT_FOUND => CallFailure::NotApplied(CallRefusal::Format.to_string()),
             StatusCode::UNPROCESSABLE_ENTITY => CallFailure::Refused(why),
             status if status.is_client_error() => CallFailure::NotApplied(why),
             _ => CallFailure::Unknown(why),
-        });
-    };
+        }
+    })
+}
+
+/// Returns the epoch in `response`, or `None` if the cluster still has no table of machines.
+fn outcome_of(response: CallResponse) -> Result<Option<TableEpoch>, CallFailure> {
     match response.result {
         Err(why) if response.is_unknown() => Err(CallFailure::Unknown(why.to_string())),
         Err(
@@ -67,9 +107,7 @@ pub(crate) async fn send_member_call(
         ) => Err(CallFailure::NotApplied(why.to_string())),
         Err(CallRefusal::NotFound) => Err(CallFailure::NoSuchMachine),
         Err(why) => Err(CallFailure::Refused(why.to_string())),
-        Ok(epoch) => {
-            epoch.ok_or_else(|| CallFailure::NotApplied("it has changed nothing".to_owned()))
-        }
+        Ok(epoch) => Ok(epoch),
     }
 }
 

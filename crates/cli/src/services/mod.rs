@@ -9,6 +9,7 @@
 //! Inspecting and changing a cluster:
 //! - `survey`: collects and formats the state of all nodes.
 //! - `member_calls`: adds and removes machines.
+//! - `init_dir`: keeps the directory of `paxosd init` up to date.
 //!
 //! Credentials:
 //! - `certs`: issues certificates. `token`: generates tokens. `files`: writes secret files.
@@ -24,6 +25,7 @@ pub(crate) mod certs;
 pub(crate) mod daemon;
 pub(crate) mod etcd;
 pub(crate) mod files;
+pub(crate) mod init_dir;
 pub(crate) mod join;
 pub(crate) mod member_calls;
 pub(crate) mod restore;

@@ -64,9 +64,16 @@ impl NamedFile {
             if kind == io::ErrorKind::IsADirectory {
                 return ReadError::Wrong(self.error_message("it is a directory; name a file"));
             }
+            let why = match fs::read_link(path) {
+                Ok(target) if kind == io::ErrorKind::NotFound => format!(
+                    "it is a link to {}, which is missing; copy that file instead of the link",
+                    target.display()
+                ),
+                Ok(_) | Err(_) => error.to_string(),
+            };
             ReadError::Closed(
                 kind,
-                self.prefixed_with_setting(&format!("cannot read {path}: {error}")),
+                self.prefixed_with_setting(&format!("cannot read {path}: {why}")),
             )
         })?;
         if let Some(why) =

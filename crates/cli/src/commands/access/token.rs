@@ -9,6 +9,7 @@ use crate::args::TokenArgs;
 use crate::connect::config::{config_file, load_cluster_config};
 use crate::output;
 use crate::output::exit::Failure;
+use crate::services::init_dir::InitDir;
 use crate::services::token::{append_to_token_file, generate_secret};
 
 /// Prints a new token, and adds its hash to the token file if `args` name a caller. A caller that
@@ -25,6 +26,9 @@ pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
             prefixes: non_empty(&args.prefixes),
             read_prefixes: non_empty(&args.read_prefixes),
         };
+        if let Some(dir) = InitDir::of_admin_file(file) {
+            dir.replace_copies_with_links();
+        }
         let is_new = !file.exists();
         append_to_token_file(file, &entry.line())?;
         if is_new {

@@ -49,7 +49,7 @@ pub(crate) fn has_cluster_file(flag: Option<&Path>, env: &Env) -> bool {
 
 /// Returns the file of the cluster to contact: `flag` (the value of `--config`), else
 /// `PAXOSD_CONFIG`, else the installed file.
-fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
+pub(crate) fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     file_from_flag_or_env(flag, env).or_else(installed::file_if_in_effect)
 }
 

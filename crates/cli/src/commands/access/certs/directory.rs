@@ -1,7 +1,6 @@
 //! The directory that `paxosd certs` works in. If `paxosd init` created it, it also contains the
 //! configuration, and a subdirectory for each machine.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use paxosd_config::{Env, MachineConfig};
@@ -11,7 +10,8 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::shell_quoted;
 use crate::services::certs::CA_FILE;
 use crate::services::certs::authority::has_ca_files;
-use crate::services::files::{INSTALLED_CONFIG_DIR, create_private_dir, write_private_file};
+use crate::services::files::{INSTALLED_CONFIG_DIR, copy_private_file, create_private_dir};
+use crate::services::init_dir::InitDir;
 
 /// The path of the configuration file, within a directory that `paxosd init` created.
 const ADMIN_CONFIG_PATH: &str = "admin/cluster.yaml";
@@ -92,6 +92,7 @@ impl CertsDirectory {
                 }
             });
         };
+        InitDir::at(init).replace_copies_with_links();
         let mut lines = Vec::new();
         for MachineConfig { name, host, .. } in machines {
             let dir = init.join(name);
@@ -115,11 +116,4 @@ impl CertsDirectory {
         lines.push("\nThe machines need no restart.".to_owned());
         Ok(lines.join("\n"))
     }
-}
-
-/// Copies the text file `from` to the file `name` in `dir`.
-pub(super) fn copy_private_file(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
-    let text = fs::read_to_string(from)
-        .map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
-    write_private_file(dir, name, &text)
 }

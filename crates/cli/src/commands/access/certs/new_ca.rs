@@ -18,7 +18,7 @@ use paxosd_http::tls::pem::Content;
 use paxosd_http::{Certificates, ClientError, Tls, TlsMode};
 use paxosd_survey::Cluster;
 
-use super::directory::{CertsDirectory, ChangedFiles, copy_private_file};
+use super::directory::{CertsDirectory, ChangedFiles};
 use super::{callers_with_certificates, issue_for_nodes};
 use crate::args::CertsArgs;
 use crate::connect::client::{anonymous_client, describe_transport_error};
@@ -32,7 +32,7 @@ use crate::services::certs::{
     CA_FILE, CA_KEY_FILE, alt_names_in_certificate, certificate_owners_in, certificate_subjects,
     issue_caller_certificates, read_pem_file,
 };
-use crate::services::files::write_private_file;
+use crate::services::files::{copy_private_file, write_private_file};
 use crate::services::survey::fetch_cluster_state;
 
 /// The directory that holds the new CA while it replaces the old one.

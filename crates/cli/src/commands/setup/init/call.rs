@@ -2,7 +2,6 @@
 //! the existing machines need not change.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
@@ -11,38 +10,42 @@ use paxosd_core::types::Role;
 use paxosd_core::types::machines::{Machine, MemberId};
 use paxosd_core::types::xxh3::xxh3_64;
 
-use super::ADMIN_ENV_FILES;
-use crate::connect::client::http_client_for_cluster;
 use crate::connect::config::endpoint_of;
+use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::Failure;
 use crate::process::block_on;
 use crate::services::files;
+use crate::services::init_dir::{InitDir, UNFINISHED_ADD_MARKER_FILE};
 use crate::services::member_calls::{CallFailure, send_member_call};
 
-/// The name of a marker file in the directory `admin` that records an unfinished attempt to add
-/// machines. While the file exists, the cluster may have a machine that the administrator's
-/// configuration does not list yet.
-pub(super) const UNFINISHED_ADD_MARKER_FILE: &str = "adding";
-
 const ADD_MACHINE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Updates the administrator's file, whose content is `config`, from the running cluster. The
+/// machine `leaving` is asked last.
+pub(super) fn follow_running_cluster(dir: &InitDir, config: &Config, leaving: Option<&str>) {
+    let leaving = leaving.and_then(|name| config.machine(name)).map(MachineConfig::number);
+    // The cluster may not answer. That is normal before a restore, and an attempt to add machines
+    // reports it next.
+    block_on(dir.follow_table(&proposer_endpoints(config, leaving), &Env::new())).ok();
+}
 
 /// Adds the `wanted` machines to the running cluster, whose configuration is `old`. The first
 /// replaces the machine `leaving`, if given. Returns them with the numbers and ids that the cluster
 /// has assigned, or `None` if the cluster has certainly added none.
 pub(super) fn add_to_running_cluster(
-    admin: &Path,
+    dir: &InitDir,
     old: &Config,
     wanted: &[MachineConfig],
     leaving: Option<&str>,
 ) -> Result<Option<Vec<Machine>>, Failure> {
     let wanted: Option<Vec<_>> = wanted.iter().map(MachineConfig::line).collect();
     let Some(wanted) = wanted else { return Ok(None) };
-    let marker = admin.join(UNFINISHED_ADD_MARKER_FILE);
+    let marker = dir.admin_file(UNFINISHED_ADD_MARKER_FILE);
     let is_repeated = marker.exists();
     let mut added = Vec::new();
     files::write_private_file(
-        admin,
+        &dir.admin(),
         UNFINISHED_ADD_MARKER_FILE,
         "The last `init` has not finished. Run it again.\n",
     )?;
@@ -63,7 +66,7 @@ pub(super) fn add_to_running_cluster(
         // If this request fails, the cluster is certainly unchanged only if it was the first
         // request. An earlier request, in this run or an interrupted one, may have added a machine.
         let is_first = !is_repeated && added.is_empty();
-        let failure = match block_on(async { Ok(add_one_machine(admin, old, new).await) })? {
+        let failure = match block_on(async { Ok(add_one_machine(dir, old, new).await) })? {
             Ok(machine) => {
                 added.push(machine);
                 continue;
@@ -87,24 +90,14 @@ pub(super) fn add_to_running_cluster(
 }
 
 async fn add_one_machine(
-    admin: &Path,
+    dir: &InitDir,
     old: &Config,
     new: NewMachine,
 ) -> Result<Machine, CallFailure> {
-    let variable =
-        |(name, file)| (format!("PAXOSD_{name}"), admin.join(file).display().to_string());
-    let env: Env = ADMIN_ENV_FILES.map(variable).into_iter().collect();
-    let client = http_client_for_cluster(old, None, &env);
-    let client = client.map_err(|_| {
-        CallFailure::NotApplied(format!("{} has no usable token or CA", admin.display()))
+    let client = dir.client(old, &Env::new()).map_err(|_| {
+        CallFailure::NotApplied(format!("{} has no usable token or CA", dir.admin().display()))
     })?;
-    let is_replaced =
-        |node: &&NodeConfig| old.machine_of(&node.name).map(MachineConfig::number) == new.replaces;
-    let mut proposers: Vec<_> = old.with_role(Role::Proposer).collect();
-    // Try the proposer of the replaced machine last.
-    proposers.sort_by_key(is_replaced);
-    let proposers: Vec<_> =
-        proposers.iter().map(|node| endpoint_of(node, old.api_entrance(node), &env)).collect();
+    let proposers = proposer_endpoints(old, new.replaces);
     let id = new.id;
     let add =
         |new| send_member_call(&client, &proposers, MemberCall::Add(new), ADD_MACHINE_TIMEOUT);
@@ -115,4 +108,14 @@ async fn add_one_machine(
     };
     let machine = epoch.table().member(id).map(|member| member.machine.clone());
     machine.ok_or_else(|| CallFailure::Unknown("the response lacks the new machine".to_owned()))
+}
+
+/// Returns the endpoints of the proposers in `config`. That of the machine with the number
+/// `leaving` comes last, because the machine is probably down.
+fn proposer_endpoints(config: &Config, leaving: Option<u64>) -> Vec<Endpoint> {
+    let is_leaving =
+        |node: &&NodeConfig| config.machine_of(&node.name).map(MachineConfig::number) == leaving;
+    let mut proposers: Vec<_> = config.with_role(Role::Proposer).collect();
+    proposers.sort_by_key(is_leaving);
+    proposers.iter().map(|node| endpoint_of(node, config.api_entrance(node), &Env::new())).collect()
 }

@@ -6,6 +6,7 @@ use paxosd_core::types::machines::Machine;
 use super::numbers::NodeIdAllocator;
 use crate::output::exit::{Exit, Failure};
 use crate::services::files::INSTALLED_CONFIG_DIR;
+use crate::services::init_dir::lines::{parse_machine_line, yaml_quoted};
 
 /// The configuration of a new cluster, with TLS and tokens.
 pub(super) fn new_cluster_config(
@@ -174,11 +175,6 @@ fn with_machine_lines(
     Ok(Config::parse(file.to_owned(), text.concat(), &Env::new())?)
 }
 
-/// The machine that `line` lists, if it lists one.
-fn parse_machine_line(line: &str) -> Option<MachineConfig> {
-    serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
-}
-
 /// Returns a line for each of `hosts`, with machine numbers from `first` on.
 fn new_machine_lines(
     indent: &str,
@@ -201,11 +197,6 @@ fn machine_line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) ->
     let host = yaml_quoted(host);
     let ids = ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
     format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
-}
-
-/// Quotes `text` for YAML. Every JSON string is a valid YAML string.
-fn yaml_quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! `paxosd init`: writes the files of a secured cluster, with a directory for each machine.
 //!
 //! ```text
-//!  admin/      cluster.yaml, tokens.yaml, token, env, last-number, and tls/ with all certificates
-//!  machine1/   cluster.yaml, tokens.yaml, ca.crt, machine1.crt, machine1.key
+//!  admin/      cluster.yaml, tokens.yaml, token, env, last-number, last-table.json,
+//!              and tls/ with all certificates
+//!  machine1/   cluster.yaml, ca.crt, machine1.crt, machine1.key, and a link to admin/tokens.yaml
 //!  machine4/   the same, and machine4.joins if it was added later
 //! ```
 //!
 //! `admin` has the originals. The module `file` generates and edits the configuration, `call` adds
-//! new machines to a running cluster, and `restore` rewrites all directories for a restore.
+//! new machines to a running cluster, `tokens` compares the tokens with that cluster's, and
+//! `restore` rewrites all directories for a restore.
 
 mod call;
 mod file;
@@ -15,6 +17,7 @@ mod numbers;
 mod ports;
 mod restore;
 mod restore_steps;
+mod tokens;
 
 use std::fs;
 use std::path::{self, Path};
@@ -22,25 +25,22 @@ use std::path::{self, Path};
 use paxosd_config::{Config, Env, MachineConfig};
 use paxosd_http::Permission;
 use paxosd_http::access::Tokens;
+use paxosd_storage::directory_of;
 
 use crate::args::{InitArgs, InitOptions};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shell_quoted};
 use crate::services::certs::{self, CA_FILE};
 use crate::services::files::{self, INSTALLED_CONFIG_DIR, create_private_dir};
+use crate::services::init_dir::{
+    ADMIN_ENV_FILES, ADMIN_TOKEN_FILE, CONFIG_FILE, InitDir, TOKENS_FILE,
+    UNFINISHED_ADD_MARKER_FILE,
+};
 use crate::services::start::PEER_LINE_PREFIX;
 use crate::services::token;
 
-const CONFIG_FILE: &str = "cluster.yaml";
-const TOKENS_FILE: &str = "tokens.yaml";
-
 /// The command that starts a machine, without the name of the systemd unit.
 const SYSTEMCTL_ENABLE_COMMAND: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
-
-/// The environment variables with which commands find the cluster, without their prefix `PAXOSD_`,
-/// and the files in `admin` to which they point.
-const ADMIN_ENV_FILES: [(&str, &str); 3] =
-    [("CONFIG", CONFIG_FILE), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
 
 /// The text of the join marker, the file that stops a machine from founding a new cluster.
 const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, this machine only \
@@ -49,24 +49,39 @@ const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, t
 
 /// Writes the files, and prints the next commands.
 pub(crate) fn init(options: &InitOptions) -> Result<(), Failure> {
-    if options.restore {
-        restore::prepare_restore(&options.released, options.drill)
-    } else {
-        create_or_extend_cluster(&options.released)
+    let args = &options.released;
+    let dir = InitDir::at(&args.dir);
+    let _lock = dir.lock();
+    if !options.restore {
+        return create_or_extend_cluster(args, &dir);
     }
+    // A drill leaves the real cluster and its files alone, and members with etcd's flags
+    // (`NAME=PEER_URL`) have no files.
+    if options.drill || args.hosts.iter().any(|host| host.contains('=')) {
+        return restore::prepare_restore(args, options.drill);
+    }
+    if let Ok(config) = load_admin_config(&args.dir) {
+        tokens::warn_before_restoring(&dir, &config);
+        call::follow_running_cluster(&dir, &config, None);
+    }
+    restore::prepare_restore(args, false)?;
+    dir.replace_copies_with_links();
+    Ok(())
 }
 
 /// Writes the files of a new cluster, or of the machines that `--add` or `--replace` adds.
-fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
-    let admin = args.dir.join("admin");
+fn create_or_extend_cluster(args: &InitArgs, init_dir: &InitDir) -> Result<(), Failure> {
+    let admin = init_dir.admin();
     let file = admin.join(CONFIG_FILE).display().to_string();
     let is_new = !args.add && args.replace.is_none();
-    let (config, peers) = if is_new {
+    let old = if is_new { None } else { Some(update_before_adding(args, init_dir)?) };
+    let (config, peers) = if let Some(old) = &old {
+        add_or_replace_machines(args, init_dir, old)?
+    } else {
         let config = file::new_cluster_config(&file, &args.cluster, &args.hosts)?;
         create_admin_dir(&args.dir, &admin)?;
+        init_dir.record_new_cluster(&config)?;
         (config, None)
-    } else {
-        add_or_replace_machines(args, &file)?
     };
     let (kept, added) = config.machines.split_at(config.machines.len() - args.hosts.len());
     let names: Vec<String> = added.iter().map(|machine| machine.name.clone()).collect();
@@ -97,32 +112,50 @@ fn create_or_extend_cluster(args: &InitArgs) -> Result<(), Failure> {
     // Write the administrator's configuration last. If the command is interrupted, that
     // configuration then lists no machine whose files are missing.
     files::write_private_file(&admin, CONFIG_FILE, config.text())?;
-    fs::remove_file(admin.join(call::UNFINISHED_ADD_MARKER_FILE)).ok();
+    fs::remove_file(admin.join(UNFINISHED_ADD_MARKER_FILE)).ok();
+    if let Some(old) = &old {
+        init_dir.record_added_machines(old, &config, args.replace.as_deref(), peers.is_some())?;
+    }
     // If the running cluster has added the machines itself, the existing machines need no new
     // configuration file.
     let outdated = if peers.is_some() { &[] } else { kept };
     output::print_line(&install_instructions(&args.dir, lone, outdated, added, is_new))
 }
 
-/// Returns the configuration in `file`, edited to add and replace the machines that `args` name.
+/// Brings the files in `dir` up to date with the running cluster, and returns the administrator's
+/// configuration. Fails if the machine to replace is unknown, or if the cluster has other tokens.
+fn update_before_adding(args: &InitArgs, dir: &InitDir) -> Result<Config, Failure> {
+    let replaced = args.replace.as_deref();
+    call::follow_running_cluster(dir, &load_admin_config(&args.dir)?, replaced);
+    let config = load_admin_config(&args.dir)?;
+    let is_unknown = |name: &&str| config.machine(name).is_none() && !dir.has_departed(name);
+    if let Some(name) = replaced.filter(is_unknown) {
+        let file = dir.admin_file(CONFIG_FILE);
+        let message = format!("{} lists no machine `{name}`", file.display());
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("`paxosd members` shows the machines. If it has left, use --add"));
+    }
+    dir.replace_copies_with_links();
+    tokens::check_before_adding(dir, &config, replaced)?;
+    Ok(config)
+}
+
+/// Returns the configuration `old`, edited to add and replace the machines that `args` name.
 ///
 /// If the running cluster has accepted the change, also returns the lines that name the peers to
 /// contact. They go into each new machine's join marker, the file that makes it join the cluster.
 fn add_or_replace_machines(
     args: &InitArgs,
-    file: &str,
+    dir: &InitDir,
+    old: &Config,
 ) -> Result<(Config, Option<String>), Failure> {
-    let old = load_admin_config(&args.dir)?;
-    if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
-        return Err(Failure::new(Exit::Usage, format!("{file} lists no machine `{name}`")));
-    }
-    let last = numbers::highest_machine_number_ever(&args.dir, &old);
-    let replaced = args.replace.as_deref();
-    let planned = file::with_new_hosts(file, &old, last + 1, &args.hosts, replaced)?;
+    let file = &dir.admin_file(CONFIG_FILE).display().to_string();
+    let last = numbers::highest_machine_number_ever(&args.dir, old);
+    // If the machine to replace has already left the cluster, the new ones are only added.
+    let replaced = args.replace.as_deref().filter(|name| old.machine(name).is_some());
+    let planned = file::with_new_hosts(file, old, last + 1, &args.hosts, replaced)?;
     let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
-    let Some(added) =
-        call::add_to_running_cluster(&args.dir.join("admin"), &old, wanted, replaced)?
-    else {
+    let Some(added) = call::add_to_running_cluster(dir, old, wanted, replaced)? else {
         // Add a comment to the configuration file that names the replaced machine. Removing the
         // machine's entry would not signal the change: if the machine was added through the API,
         // the other machines' files may never have had that entry.
@@ -133,8 +166,8 @@ fn add_or_replace_machines(
         return Ok((Config::parse(file.to_owned(), text, &Env::new())?, None));
     };
     Ok((
-        file::with_machines_added_by_cluster(file, &old, &added, replaced)?,
-        Some(join_marker_peer_lines(&old, &old.machines)),
+        file::with_machines_added_by_cluster(file, old, &added, replaced)?,
+        Some(join_marker_peer_lines(old, &old.machines)),
     ))
 }
 
@@ -170,11 +203,13 @@ fn create_admin_dir(dir: &Path, admin: &Path) -> Result<(), Failure> {
     create_private_dir(admin)?;
     let secret = token::generate_secret();
     let rights = [Permission::Read, Permission::Write, Permission::Administer];
+    // Create the file first, so that it is private. Its copies on the machines inherit that.
+    files::write_private_file(admin, TOKENS_FILE, "")?;
     token::append_to_token_file(
         &admin.join(TOKENS_FILE),
         &Tokens::line("admin", &secret, &rights),
     )?;
-    files::write_private_file(admin, "token", &format!("{secret}\n"))?;
+    files::write_private_file(admin, ADMIN_TOKEN_FILE, &format!("{secret}\n"))?;
     write_admin_env_file(admin)
 }
 
@@ -199,16 +234,9 @@ fn create_machine_dir(
     config: &Config,
 ) -> Result<(), Failure> {
     create_private_dir(dir)?;
-    let tls = admin.join("tls");
-    let own = |ending| format!("{name}.{ending}");
-    for (from, file) in
-        [(admin, TOKENS_FILE), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
-    {
-        let from = from.join(file);
-        let text = fs::read_to_string(&from);
-        let text =
-            text.map_err(|error| Failure::io(format_args!("read {}", from.display()), &error))?;
-        files::write_private_file(dir, file, &text)?;
+    InitDir::at(directory_of(admin)).link_to_admin(dir, TOKENS_FILE)?;
+    for file in [CA_FILE, &format!("{name}.crt"), &format!("{name}.key")] {
+        files::copy_private_file(&admin.join("tls").join(file), dir, file)?;
     }
     files::write_private_file(dir, CONFIG_FILE, config.text())
 }
@@ -227,7 +255,9 @@ fn install_instructions(
     let install = format!("sudo install -o paxosd -m 400 -t {INSTALLED_CONFIG_DIR}");
     let enable = SYSTEMCTL_ENABLE_COMMAND.join(" ");
     let mut lines = vec![format!(
-        "{} has the files. Keep {} secret: it has the CA's key and your token.",
+        "{} has the files. Keep {} secret: it has the CA's key and your token.\n\
+         The machines' directories contain links. Copy them with `scp -r`, `rsync -rL`, `cp -rL` \
+         or `tar -h`.",
         dir.display(),
         inside("admin")
     )];

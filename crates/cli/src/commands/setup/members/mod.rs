@@ -24,6 +24,7 @@ use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
+use crate::services::init_dir::update_admin_file;
 
 const MEMBERS_PATH: &str = "/members";
 
@@ -133,6 +134,9 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
             response
         }
     };
+    if args.order.is_some() || current.machines.is_some() {
+        update_admin_file(args.config.as_deref(), &proposers, env).await;
+    }
     print_response(&response, args.output, |members| display::describe(members, &machines))
 }
 
