@@ -150,6 +150,25 @@ fn a_store_that_does_not_do_its_part_is_named_and_gets_no_pile_of_bases() {
 }
 
 #[test]
+fn a_deletion_that_the_store_denies_is_not_blamed_on_bulk_deletion() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    let run = || with(&s3, &cluster, "archive run --interval-ms 100");
+    Running::archiver(run()).stop();
+    let folder_and_cluster = s3.keys()[0].split_once('-').unwrap().0.to_owned();
+    let expired = format!("{folder_and_cluster}-{:012}-{:016}/0000000000-000000-end", 1, 1);
+    s3.objects.lock().unwrap().insert(expired.clone(), vec![1]);
+    s3.set_trouble(move |method, _| {
+        let denial = "<Code>AccessDenied</Code><Message>Access Denied</Message>";
+        let result =
+            format!("<DeleteResult><Error><Key>{expired}</Key>{denial}</Error></DeleteResult>");
+        (method == "POST").then_some((200, result))
+    });
+    let mut archiver = Running::start(&mut run());
+    archiver.wait_until(|log| log.contains("s3:DeleteObject"));
+    assert!(!archiver.log().contains("AWS_DISABLE_BULK_DELETE"), "{}", archiver.log());
+}
+
+#[test]
 fn an_archiver_that_has_stored_nothing_fails_when_it_stops() {
     let (cluster, s3) = (start(), FakeS3::start());
     s3.set_trouble(|method, _| (method == "PUT").then(|| error(400, "QuotaExceeded")));

@@ -17,7 +17,7 @@ use paxosd_config::{Env, variable};
 use paxosd_core::backup::archive::Chain;
 
 use super::bucket::Listing;
-use super::transport::Connector;
+use super::transport::{Connector, NOT_IMPLEMENTED, xml_element_text};
 use crate::args::archive::AccessArgs;
 use crate::output::exit::{Exit, Failure};
 
@@ -36,6 +36,23 @@ const AUTH_ERROR_CODES: [&str; 6] = [
     "SignatureDoesNotMatch",
     "TokenRefreshRequired",
 ];
+
+/// The statuses other than 501 with which stores refuse a call that they do not know.
+const UNKNOWN_CALL_STATUSES: [&str; 3] =
+    ["400 Bad Request", "404 Not Found", "405 Method Not Allowed"];
+
+/// The codes with which stores refuse a call that they do not know.
+const UNKNOWN_CALL_CODES: [&str; 6] = [
+    "InvalidArgument",
+    "InvalidRequest",
+    "MalformedXML",
+    "MethodNotAllowed",
+    "NoSuchKey",
+    "NotImplemented",
+];
+
+/// The words, in lower case, with which stores refuse to delete an object under a retention lock.
+const LOCKED_OBJECT_WORDS: [&str; 3] = ["object lock", "worm protected", "objectlocked"];
 
 /// S3 has refused an object because of its storage class, with this message.
 #[derive(Debug, thiserror::Error)]
@@ -105,16 +122,7 @@ impl S3 {
         let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
         let mut results = self.0.delete_stream(stream::iter(paths).boxed());
         while let Some(result) = results.next().await {
-            match result.map_err(|error| to_io_error(&error)) {
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    let hint =
-                        "for a store without bulk deletion, set AWS_DISABLE_BULK_DELETE=true";
-                    return Err(with_hint(&error, hint));
-                }
-                // Another archiver may have deleted the object already.
-                Ok(_) | Err(_) => {}
-            }
+            result.err().and_then(|error| deletion_error(&error)).map_or(Ok(()), Err)?;
         }
         Ok(())
     }
@@ -224,22 +232,63 @@ fn is_valid_region_name(text: &str) -> bool {
     text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
 }
 
+/// Converts the library's error for a deletion, and adds a hint if the cause is known. Returns
+/// `None` if the object is already gone, because another archiver may have deleted it.
+fn deletion_error(error: &Error) -> Option<io::Error> {
+    let text = error.to_string();
+    let simplified = to_io_error(error);
+    let code = error_code(&text);
+    let lowercase = text.to_ascii_lowercase();
+    let hint = if LOCKED_OBJECT_WORDS.iter().any(|words| lowercase.contains(words)) {
+        "the bucket locks its objects; set --keep-days above its retention period"
+    } else if lacks_bulk_deletion(&text) {
+        "for a store without bulk deletion, set AWS_DISABLE_BULK_DELETE=true"
+    } else if simplified.kind() == ErrorKind::NotFound {
+        return None;
+    } else if simplified.kind() != ErrorKind::PermissionDenied {
+        return Some(simplified);
+    } else if code.is_none_or(|code| code == "AccessDenied") {
+        "allow the archiver's key s3:DeleteObject, or delete old chains by a rule of the bucket"
+    } else {
+        "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    };
+    Some(with_hint(&simplified, hint))
+}
+
+/// Returns whether the library's error `text` says that the store does not understand a request for
+/// a bulk deletion. An outage, a refused key and an error for a single object do not show that.
+fn lacks_bulk_deletion(text: &str) -> bool {
+    let is_unknown_call = text.contains(NOT_IMPLEMENTED)
+        || UNKNOWN_CALL_STATUSES.iter().any(|status| text.contains(status));
+    let has_fitting_code = error_code(text).is_none_or(|code| UNKNOWN_CALL_CODES.contains(&code));
+    text.contains("invalid DeleteObjects response")
+        || text.contains("Error performing POST") && is_unknown_call && has_fitting_code
+}
+
+/// Returns the code of S3's error in the library's error `text`. It is in the body of the response,
+/// or at the end of the text if a bulk deletion has failed for a single object.
+fn error_code(text: &str) -> Option<&str> {
+    xml_element_text(text, "Code").or_else(|| text.rsplit_once("(code: ")?.1.strip_suffix(')'))
+}
+
 /// Converts an error of the library into a short I/O error. Its text is the `Message` of the
 /// server's response, or else the root cause.
 fn to_io_error(error: &Error) -> io::Error {
     let first: &(dyn std::error::Error + 'static) = error;
     let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
     let text = error.to_string();
-    let tag = |name| super::transport::xml_element_text(&text, name);
-    let is_missing = matches!(error, Error::NotFound { .. }) && tag("Code") != Some("NoSuchBucket");
+    let code = error_code(&text);
+    let is_missing = matches!(error, Error::NotFound { .. }) && code != Some("NoSuchBucket")
+        || code == Some("NoSuchKey");
     if is_missing {
         return io::Error::new(ErrorKind::NotFound, "it is missing");
     }
-    let is_refused = tag("Code").is_some_and(|code| AUTH_ERROR_CODES.contains(&code))
+    let is_refused = code.is_some_and(|code| AUTH_ERROR_CODES.contains(&code))
         || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
-    let message = tag("Message").map_or_else(|| cause.to_string(), str::to_owned);
-    if tag("Code") == Some("InvalidObjectState") {
+    let message =
+        xml_element_text(&text, "Message").map_or_else(|| cause.to_string(), str::to_owned);
+    if code == Some("InvalidObjectState") {
         return io::Error::new(kind, InColdStorage(message));
     }
     let simplified = io::Error::new(kind, message);
@@ -252,6 +301,38 @@ fn to_io_error(error: &Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hint_for_a_failed_deletion_fits_its_cause() {
+        let of_object = |message: &str, code: &str| {
+            format!("DeleteObjects request failed for key a/b: {message} (code: {code})")
+        };
+        let of_request = |method: &str, status: &str, code: &str| {
+            format!("Error performing {method} - {status}: <Error><Code>{code}</Code></Error>")
+        };
+        let bulk = Some("AWS_DISABLE_BULK_DELETE");
+        let cases = [
+            (of_object("Access Denied", "AccessDenied"), Some("s3:DeleteObject")),
+            (of_object("Object is WORM protected", "InvalidRequest"), Some("--keep-days")),
+            (of_object("Try again", "InternalError"), None),
+            (of_request("POST", "403 Forbidden", "AccessDenied"), Some("s3:DeleteObject")),
+            (of_request("POST", "400 Bad Request", "ExpiredToken"), Some("AWS_ACCESS_KEY_ID")),
+            (of_request("POST", "503 Service Unavailable", "SlowDown"), None),
+            (of_request("POST", "404 Not Found", "NoSuchBucket"), None),
+            (of_request("POST", "404 Not Found", "NoSuchKey"), bulk),
+            (of_request("POST", "405 Method Not Allowed", "MethodNotAllowed"), bulk),
+            (of_request("DELETE", "405 Method Not Allowed", "MethodNotAllowed"), None),
+        ];
+        let convert =
+            |text: &str| deletion_error(&Error::Generic { store: "S3", source: text.into() });
+        for (text, expected) in cases {
+            let message = convert(&text).unwrap().to_string();
+            let hint = message.split_once("hint: ").map(|(_, hint)| hint);
+            assert_eq!(hint.is_some(), expected.is_some(), "{message}");
+            assert!(hint.unwrap_or("").contains(expected.unwrap_or("")), "{message}");
+        }
+        assert!(convert(&of_object("Gone", "NoSuchKey")).is_none());
+    }
 
     #[test]
     fn s3_needs_credentials_unless_an_option_allows_to_ask_the_cloud() {

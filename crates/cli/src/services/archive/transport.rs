@@ -33,6 +33,9 @@ const SLOWEST_UPLOAD_BYTES_PER_SECOND: usize = 100_000;
 /// The minimum time between two warnings about retried requests.
 const RETRY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The error for a response with the status 501.
+pub(super) const NOT_IMPLEMENTED: &str = "the store does not implement this call";
+
 /// Creates the `Transport` for the S3 library.
 #[derive(Debug)]
 pub(super) struct Connector;
@@ -78,7 +81,7 @@ impl HttpService for Transport {
             let status = response.status();
             let (head, body) = response.into_parts();
             if status == StatusCode::NOT_IMPLEMENTED {
-                return Err(permanent_error("the store does not implement this call"));
+                return Err(permanent_error(NOT_IMPLEMENTED));
             } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
                 self.warn_of_retry(&format!("it answers {status}"));
             }
