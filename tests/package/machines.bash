@@ -107,6 +107,11 @@ as_shown machine4 'sudo install -o paxosd -m 400 -t /etc/paxosd archiver/*'
 as_shown machine4 'sudo systemctl enable --now paxosd-archive'
 says 'paxosd status' 'The archive was last known to be complete'
 admin 'paxosd keys put hello archive' >/dev/null
+archiver_pid='systemctl show --property MainPID paxosd-archive'
+old_archiver=$(on machine4 "$archiver_pid")
+on machine4 '/var/lib/dpkg/info/paxosd.postinst configure 0.4.0' >/dev/null
+on machine4 "systemctl is-active --quiet paxosd-archive && [ \"\$($archiver_pid)\" != '$old_archiver' ]"
+say "an upgrade of the package restarts the archiver"
 for machine in machine{4..6}; do
     on "$machine" "systemctl stop paxosd-archive; systemctl stop 'paxosd@*'; rm -r /var/lib/paxosd/*"
 done
