@@ -1262,6 +1262,7 @@ components:
               version: {type: string}
               format_version: {type: [integer, "null"]}
               format_version_max: {type: integer}
+              format_version_allowed: {type: integer}
               checks: {$ref: "#/components/schemas/Checks"}
     Probe:
       description: 200 if all checks pass.

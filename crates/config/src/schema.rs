@@ -171,8 +171,8 @@ section! {
     Cluster {
         /// The cluster's name. Nodes refuse messages from a cluster with another name.
         name: String = "paxos".to_owned(), [text], never;
-        /// The highest format version that the cluster may activate. A value below the default
-        /// keeps a downgrade to an older version of paxosd possible.
+        /// The highest format version that this node lets the cluster activate. A value below the
+        /// default keeps a downgrade to an older version of paxosd possible.
         format_max: u64 = 10, [1..=10], now;
     }
 }

@@ -122,6 +122,7 @@ impl AcceptorHost {
                 | Arrival::Detour(_)
                 | Arrival::LinkUp(_)
                 | Arrival::Readable(..)
+                | Arrival::FormatReply(..)
                 | Arrival::Submit { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }

@@ -16,7 +16,9 @@ use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{self, Verdict};
 use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::paxos::message::{Envelope, Message, Outbound, Space, ToAcceptor, ToProposer};
-use paxosd_core::paxos::proposer::{self, ChangeMembers, Members, Peers, Proposer};
+use paxosd_core::paxos::proposer::{
+    self, ChangeMembers, FormatQuery, FormatReply, Members, Peers, Proposer,
+};
 use paxosd_core::paxos::standby::Rereads;
 use paxosd_core::paxos::state_machine::{Delivered, UnreadableSlot};
 use paxosd_core::types::{
@@ -101,6 +103,8 @@ pub(crate) enum Arrival {
     LinkUp(NodeId),
     /// The program there reads format versions up to this one.
     Readable(NodeId, FormatVersion),
+    /// The result of asking a node which format version it allows.
+    FormatReply(FormatQuery, FormatReply),
     /// A connection there or from there broke.
     LinkDown(NodeId),
     /// It reaches this leader over a detour, or none.
@@ -136,6 +140,8 @@ pub(crate) enum Output {
     Epoch(Epoch),
     /// The core tells.
     Event(Event),
+    /// The leader asks a node which format version it allows.
+    FormatQuery(FormatQuery),
     /// The proposer has handed over.
     Left,
     /// The disk is at work; call [`Host::on_disk_done`] when it is done.
@@ -294,6 +300,10 @@ impl ProposerHost {
                 Arrival::Readable(node, format) => proposer::Input::Readable(node, format),
                 Arrival::LinkDown(node) => proposer::Input::LinkDown(node),
                 Arrival::Leave => proposer::Input::Leave,
+                Arrival::FormatReply(query, reply) => {
+                    proposer.on_format_reply(now, query, reply);
+                    continue;
+                }
                 Arrival::HandOver(successor) => {
                     proposer.hand_over(now, successor).ok();
                     continue;
@@ -326,6 +336,7 @@ impl ProposerHost {
         }
         proposer.flush(now, &mut effects);
         proposer.check_invariants();
+        let queries = proposer.take_format_queries().into_iter().map(Output::FormatQuery);
         let output = effects.into_iter().map(|effect| match effect {
             proposer::Effect::Send(outbound) => Output::Send(self.epoch, outbound),
             proposer::Effect::Event(event) => Output::Event(event),
@@ -336,7 +347,7 @@ impl ProposerHost {
             }
             proposer::Effect::Left => Output::Left,
         });
-        output.collect()
+        output.chain(queries).collect()
     }
 }
 
@@ -413,6 +424,7 @@ impl ClientHost {
                 }
                 Arrival::Message(_)
                 | Arrival::Readable(..)
+                | Arrival::FormatReply(..)
                 | Arrival::Read(_)
                 | Arrival::Forget(_)
                 | Arrival::ChangeMembers(_)

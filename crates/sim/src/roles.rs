@@ -54,6 +54,9 @@ impl World {
             },
         };
         let mut proposer = Proposer::new(config, self.now, seed).adapting();
+        if self.holds_format() {
+            proposer = proposer.polling_formats();
+        }
         if options.edits_file {
             proposer.set_file(self.listing_of(me.node()));
         }

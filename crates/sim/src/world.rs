@@ -33,9 +33,7 @@ use crate::options::{FaultKind, Options};
 use crate::oracle::{Oracle, Subject};
 use crate::plan::Plan;
 use crate::queue::Queue;
-use crate::report::{
-    ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report, place_in_role, role_of,
-};
+use crate::report::{ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report};
 use crate::rng::{Of, Randomness, Rngs};
 use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
@@ -531,6 +529,7 @@ impl World {
                     let life = self.life(id);
                     self.schedule(after, Happening::Exit(id, life));
                 }
+                Output::FormatQuery(query) => self.on_format_query(id, query),
                 Output::DiskStarted => self.on_disk_started(id),
                 Output::Failed(error @ JournalError::TooLarge { .. }) => {
                     self.oracle.accuse("no command ends a node", format!("node {id}: {error}"));
@@ -616,23 +615,6 @@ impl World {
                 Output::Turned(operation) => self.on_turned(operation),
                 Output::Done(name, answer) => self.on_done(id, name, &answer),
             }
-        }
-    }
-
-    /// The log of a learner is at this format version.
-    fn on_format(&mut self, version: FormatVersion) {
-        if version > self.format {
-            self.format = version;
-            // Clients may be upgraded later: nothing that they get changes. So may acceptors that
-            // do not vote yet, and nodes that no file lists: the leader may not know them.
-            let counts = |id| {
-                let role = role_of(id);
-                role != Role::Client && place_in_role(id) < self.options.listed(role)
-            };
-            let counted = self.programs.iter().filter(|&(&id, _)| counts(id));
-            let is_behind = counted.filter(|&(_, &program)| program < version);
-            let behind: Vec<NodeId> = is_behind.map(|(&id, _)| id).collect();
-            self.oracle.on_format(version, &behind);
         }
     }
 

@@ -67,6 +67,10 @@ pub struct Brief {
     /// The highest format version that the node's binary supports. The first release does not send
     /// it.
     pub format_version_max: Option<u32>,
+    /// The node's setting `cluster.format_max`. Nodes up to version 0.4.0 do not send it.
+    pub format_version_allowed: Option<u32>,
+    /// The format version in force, as far as a proposer or a learner knows.
+    pub format_version: Option<u32>,
     pub archive: Option<Archived>,
     pub archives: Vec<Destination>,
     pub archive_max_age_s: u64,

@@ -9,6 +9,7 @@ mod certificates;
 mod differences;
 mod etcd_flags;
 mod etcd_restore;
+mod format_max;
 mod group;
 mod init_calls;
 mod library;

@@ -18,6 +18,7 @@ use paxosd_node::client::problem::stopping;
 use paxosd_node::learner::{Origin, Wanted};
 use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
+use paxosd_node::proposer::format;
 use paxosd_node::ring::{Entry, Sample};
 use paxosd_survey::Brief;
 use paxosd_survey::cluster::Value;
@@ -141,6 +142,7 @@ impl AdminService {
             node_id: Some(shared.me.id.get()),
             name: shared.me.name.clone(),
             format_version_max: Some(FormatVersion::NEWEST.get()),
+            format_version_allowed: Some(format::allowed_by(&shared.config()).get()),
             has_etcd_flags: Some(shared.config().is_from_flags()),
             config_refusal,
             file: pending_edit,
@@ -255,6 +257,7 @@ impl AdminService {
                 Brief {
                     is_leader: status.is_leader,
                     in_election: status.in_election,
+                    format_version: Some(status.format.get()),
                     current_leader: status.leader.map(|ballot| node_number(ballot.proposer.node())),
                     first_unchosen_slot: Some(status.first_unchosen.get()),
                     listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
@@ -290,6 +293,7 @@ impl AdminService {
                 let notes = self.shared.restore_notes.get();
                 let failed_restore = notes.and_then(|notes| Some(notes.failure()?.display()));
                 Brief {
+                    format_version: Some(status.format.get()),
                     seen_slot: Some(status.highest_seen.get()),
                     chosen_slot: Some(status.highest_seen.get()),
                     delivered_slot: Some(status.delivered_slot.get()),

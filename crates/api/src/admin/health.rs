@@ -11,6 +11,7 @@ use paxosd_http::{Body, Query};
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
 use paxosd_node::life;
+use paxosd_node::proposer::format;
 use paxosd_node::readiness::{
     QuorumProbe, SECOND_CLUSTER, is_second_cluster, lone_machine_refusal, voter_fault,
 };
@@ -68,6 +69,7 @@ impl AdminService {
             "version": env!("CARGO_PKG_VERSION"),
             "format_version": self.cluster_format_version().await,
             "format_version_max": FormatVersion::NEWEST.get(),
+            "format_version_allowed": format::allowed_by(&self.shared.config()).get(),
             "checks": checks,
         });
         if let Some(body) = body.as_object_mut().filter(|_| self.shared.me.role == Role::Client) {

@@ -19,6 +19,7 @@ impl AdminService {
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());
         metrics.archive().max_age_s.set(self.shared.config().backup.max_age_s);
+        gauges.format_version_allowed.set(self.shared.config().cluster.format_max);
         let leader = self.shared.leader_node();
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
@@ -38,6 +39,7 @@ impl AdminService {
             gauges.ballot_round.set(ballot.round);
         }
         if let Some(status) = self.roles.proposer_status().await {
+            gauges.format_version.set(status.format.get().into());
             gauges.is_leader.set(i64::from(status.is_leader));
             let chosen_through = status.first_unchosen.previous().get();
             gauges.chosen_through_slot.set(chosen_through);
@@ -50,6 +52,7 @@ impl AdminService {
             metrics.queue("slots_in_flight", status.in_flight);
         }
         if let Some(status) = self.roles.acceptor.as_ref().map(AcceptorHandle::status) {
+            gauges.format_version.set(status.format.get().into());
             gauges.voting.set(i64::from(matches!(status.state, AcceptorState::Voting(_))));
             gauges.voted_slot.set(status.highest_voted.get());
             gauges.durable_slot.set(status.highest_voted.get());
@@ -58,6 +61,7 @@ impl AdminService {
         }
         if let Some(status) = self.roles.learner_status().await {
             gauges.chosen_through_slot.set(status.delivered_slot.get());
+            gauges.format_version.set(status.format.get().into());
             gauges.seen_slot.set(status.highest_seen.get());
             gauges.chosen_slot.set(status.highest_seen.get());
             gauges.delivered_slot.set(status.delivered_slot.get());

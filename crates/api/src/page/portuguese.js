@@ -314,6 +314,10 @@ export const FINDINGS = {
         `${all(nodes)} ${fits(nodes, "usa", "usam")} um arquivo de configuração diferente.`,
         "Copie o mesmo arquivo para todas as máquinas.",
     ],
+    format_held: (nodes, value) => [
+        `O formato continua na versão ${value} por causa de ${all(nodes)}.`,
+        "O formato só sobe quando todos os nós respondem e o cluster.format_max de cada um permite.",
+    ],
     versions_differ: (nodes) => [
         `${all(nodes)} ainda ${fits(nodes, "executa", "executam")} uma versão mais antiga do paxosd.`,
         "Isso é normal durante uma atualização. Termine-a.",

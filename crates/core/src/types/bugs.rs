@@ -35,6 +35,10 @@ macro_rules! bugs {
 bugs! {
     /// A leader raises the format version although a learner cannot read it.
     RaiseFormatTooEarly,
+    /// A leader raises the format version although the setting of another node forbids it.
+    IgnoreOthersFormatMax,
+    /// A leader raises the format version while a node that may forbid it is down.
+    RaiseFormatPastSilence,
     /// A new leader refuses key-value requests until it knows which format version is active.
     RefuseUnknownFormat,
     /// An acceptor replies before its journal is synced.

@@ -205,6 +205,12 @@ pub struct Gauges {
     /// The version of this node's copy of the user table.
     #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
+    /// The format version in force, as far as this node knows. It is 0 on a client node.
+    #[doc(hidden)]
+    pub format_version: Gauge<u64, AtomicU64>,
+    /// The setting `cluster.format_max`.
+    #[doc(hidden)]
+    pub format_version_allowed: Gauge<u64, AtomicU64>,
     /// How many processes are refused because they claim the id of an existing node.
     duplicate_processes: Gauge,
     /// The number of acceptors. Only the leader reports it.
@@ -578,6 +584,12 @@ impl Gauges {
             "journal_bytes_max",
             "The setting journal.max_bytes",
             self.journal_bytes_max.clone(),
+        );
+        registry.register("format_version", "Format version in force", self.format_version.clone());
+        registry.register(
+            "format_version_allowed",
+            "The setting cluster.format_max",
+            self.format_version_allowed.clone(),
         );
         registry.register(
             CERTIFICATE_EXPIRY_METRIC,

@@ -3,6 +3,8 @@
 
 mod coordinator;
 pub mod file;
+#[doc(hidden)]
+pub mod format;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use paxosd_core::paxos::proposer::{
     ProposerSettings, ProposerStatus,
 };
 use paxosd_core::types::{
-    AcceptorId, Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
+    AcceptorId, Epoch, EpochId, Incarnation, Instant, LearnerId, ProposerId, Role,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -126,6 +128,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
     };
     let mut proposer = Proposer::new(proposer_config, now, shared.random_seed())
         .with_command_bytes_max(config.command_bytes_max())
+        .polling_formats()
         .adapting();
     proposer.set_file(config.listing());
     let task = Task {
@@ -158,9 +161,7 @@ fn settings_of(config: &Config) -> ProposerSettings {
             .filter(|&ms| ms > 0)
             .map(Duration::from_millis),
         fill_slots_max: config.acceptor.accept_window_slots,
-        format_max: FormatVersion::new(
-            u32::try_from(config.cluster.format_max).unwrap_or(u32::MAX),
-        ),
+        format_max: format::allowed_by(config),
     }
 }
 
@@ -171,10 +172,18 @@ impl Task {
         let _guard = self.shared.failed.on_panic("proposer");
         let mut wakeups = Wakeups::new(&self.shared);
         let mut inputs = Vec::with_capacity(INPUTS_PER_TURN);
+        let (format_reply_sender, mut format_replies) = mpsc::channel(1);
         self.set_peers();
         self.set_quota(&self.shared.config());
         loop {
-            let arrived = inbox.recv_many(&mut inputs, INPUTS_PER_TURN);
+            let mut format_reply = None;
+            let arrived = async {
+                tokio::select! {
+                    biased;
+                    reply = format_replies.recv() => format_reply = reply,
+                    _ = inbox.recv_many(&mut inputs, INPUTS_PER_TURN) => {}
+                }
+            };
             let deadlines = [self.proposer.deadline(), self.coordinator.deadline()];
             match wakeups.next(arrived, deadlines.into_iter().flatten().min()).await {
                 Wakeup::Stop => return,
@@ -182,6 +191,9 @@ impl Task {
                 Wakeup::Settings(config) => self.set_settings(&config),
                 Wakeup::Inputs => {
                     let now = self.shared.clock.now();
+                    if let Some((query, reply)) = format_reply {
+                        self.proposer.on_format_reply(now, query, reply);
+                    }
                     for input in inputs.drain(..) {
                         self.on_input(now, input);
                     }
@@ -201,6 +213,9 @@ impl Task {
                 self.coordinator.tick(now, &mut self.proposer);
                 self.proposer.flush(now, &mut self.pending_effects);
                 self.perform_effects();
+            }
+            for query in self.proposer.take_format_queries() {
+                format::start_query(&self.shared, query, format_reply_sender.clone());
             }
             if let Some(traffic) = self.shared.neighbours.traffic.get() {
                 for (to, took) in self.proposer.take_probes() {

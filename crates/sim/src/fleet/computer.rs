@@ -21,8 +21,8 @@ use paxosd_core::types::{
 };
 use rand::RngExt;
 
-use super::{GROUPS, group};
 use super::lone::LoneChecks;
+use super::{GROUPS, group};
 use crate::acceptor_host::AcceptorHost;
 use crate::disk::Disk;
 use crate::gossip::CLOCK_MS;

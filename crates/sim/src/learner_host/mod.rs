@@ -240,6 +240,7 @@ impl LearnerHost {
                 | Arrival::Detour(_)
                 | Arrival::LinkDown(_)
                 | Arrival::Readable(..)
+                | Arrival::FormatReply(..)
                 | Arrival::Submit { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }

@@ -645,6 +645,11 @@ const RULES: &[(&str, &str)] = &[
          program that reads it. Here one of them cannot.",
     ),
     (
+        "a format version begins when every node allows it",
+        "A new format closes the way back to an older binary, so the setting of each node can \
+         forbid it. Here the format begins although one node forbids it.",
+    ),
+    (
         "keys are refused only before their format version",
         "A new leader that does not know the format version yet must let requests to the keys \
          wait. Here it refuses them, although their version was in force before its election.",

@@ -12,6 +12,7 @@
 //! - `nodes`: problems of single nodes.
 //! - `machines`: machines whose nodes are all down.
 //! - `setup`: configuration files, versions and restarts.
+//! - `format`: nodes that hold the format version back.
 //! - `space`: a full store or disk.
 //! - `credentials`: tokens, keys and certificates.
 //! - `duplicates`: two processes with the same node id.
@@ -31,6 +32,7 @@ mod damage;
 mod directories;
 mod duplicates;
 mod edits;
+mod format;
 mod joining;
 mod limits;
 mod machines;

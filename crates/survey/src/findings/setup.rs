@@ -47,6 +47,7 @@ impl ClusterView<'_> {
         found.confirmed.extend(self.config_needs_restart_finding());
         found.tentative.extend(self.config_differs_finding());
         found.confirmed.extend(self.versions_differ_finding());
+        found.tentative.extend(self.format_held_finding());
     }
 
     /// Returns each node that has responded, with its report.

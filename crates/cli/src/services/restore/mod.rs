@@ -7,8 +7,8 @@
 pub(crate) mod etcd;
 pub(crate) mod install;
 pub(crate) mod machines;
-mod owner;
 mod node_key;
+mod owner;
 
 use std::io::Read;
 use std::path::PathBuf;

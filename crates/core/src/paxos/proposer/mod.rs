@@ -35,6 +35,8 @@ pub use self::config::{Peers, ProposerConfig, ProposerSettings};
 pub use self::members::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
 use self::phase::Phase;
 pub use self::phase::{Calling, HandOverRefusal};
+#[doc(hidden)]
+pub use self::phase::{FormatQuery, FormatReply};
 use self::shared::Shared;
 pub use self::status::{Current, ProposerStatus};
 use super::edits::FilePlan;
@@ -143,6 +145,30 @@ impl Proposer {
     pub fn adapting(mut self) -> Self {
         self.shared.distance.start_measuring();
         self
+    }
+
+    /// Makes the leader raise the format version only as far as every node allows. The host must
+    /// then call [`Proposer::take_format_queries`] after each [`Proposer::flush`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn polling_formats(mut self) -> Self {
+        self.shared.polls_formats = true;
+        self
+    }
+
+    /// Returns the nodes that the host must ask now which format version they allow. It passes each
+    /// result to [`Proposer::on_format_reply`].
+    #[doc(hidden)]
+    pub fn take_format_queries(&mut self) -> Vec<FormatQuery> {
+        self.phase.as_leading_mut().map(phase::Leading::take_format_queries).unwrap_or_default()
+    }
+
+    /// Handles the `reply` to `query`. Call [`Proposer::flush`] afterwards.
+    #[doc(hidden)]
+    pub fn on_format_reply(&mut self, now: Instant, query: FormatQuery, reply: FormatReply) {
+        if let Some(leading) = self.phase.as_leading_mut() {
+            leading.on_format_reply(&self.shared, now, query, reply);
+        }
     }
 
     /// Sets the time of day at `now`, in milliseconds since 1970. The system clock may have been

@@ -26,7 +26,7 @@ use self::following::Following;
 use self::formation::Formation;
 #[cfg(test)]
 pub(super) use self::leading::WAIT_FOR_LINKS_AFTER_ELECTION;
-pub use self::leading::{Calling, HandOverRefusal};
+pub use self::leading::{Calling, FormatQuery, FormatReply, HandOverRefusal};
 pub(super) use self::leading::{Leading, Pipeline};
 use self::pre_voting::PreVoting;
 use self::preparing::Preparing;

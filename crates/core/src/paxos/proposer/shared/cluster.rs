@@ -182,6 +182,16 @@ impl Cluster {
         preferred.filter(|_| learners.iter().all(|learner| self.is_connected(learner.node())))
     }
 
+    /// Returns the members of the epoch and all other known nodes of any role, without `me`.
+    pub(crate) fn nodes_except(&self, me: NodeId) -> BTreeSet<NodeId> {
+        let Peers { acceptors, proposers, learners, gateways, .. } = &self.peers;
+        let acceptors = acceptors.union(self.acceptors()).map(|id| id.node());
+        let learners = learners.union(&self.epoch().learners).map(|id| id.node());
+        let proposers = proposers.iter().map(|id| id.node());
+        let all = acceptors.chain(learners).chain(proposers).chain(gateways.iter().copied());
+        all.filter(|node| *node != me).collect()
+    }
+
     /// Records the highest format version that the binary of `node` can read.
     pub(crate) fn set_readable_format(&mut self, node: NodeId, format: FormatVersion) {
         self.readable_formats.insert(node, format);

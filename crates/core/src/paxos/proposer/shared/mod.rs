@@ -65,6 +65,9 @@ pub(crate) struct Shared {
     pub(crate) clock_adjustment_ms: i64,
     /// Whether this proposer has been told to shut down.
     pub(crate) is_shutting_down: bool,
+    /// Whether the host asks the other nodes which format version they allow. If not, only this
+    /// proposer's own setting limits the version.
+    pub(crate) polls_formats: bool,
     /// The source of nonces and random waits.
     pub(crate) random: Random,
     /// The other nodes, the links to them, and the current epoch.
@@ -113,6 +116,7 @@ impl Shared {
             file: ConfigFile::default(),
             clock_adjustment_ms: 0,
             is_shutting_down: false,
+            polls_formats: false,
             random: Random::new(seed),
             cluster: Cluster::default(),
             high_water: HighWaterMarks::default(),

@@ -1,6 +1,7 @@
 //! Tests of format versions, and of the commands that depend on them.
 
 use super::*;
+use crate::paxos::proposer::FormatReply;
 
 #[test]
 fn requests_to_the_keys_wait_until_all_nodes_can_read_them() {
@@ -201,6 +202,109 @@ fn a_format_version_begins_when_all_nodes_can_read_it() {
     assert_eq!(command.operation, Operation::RaiseFormat { version: newest });
     lab.receive(in_force(newest));
     assert_eq!(lab.proposer.shared.format_to_raise_to(), None);
+}
+
+#[test]
+fn the_format_rises_only_as_far_as_every_node_allows() {
+    for holder in other_nodes() {
+        let mut lab = polling_leader(FormatVersion::KEYS);
+        assert_eq!(poll(&mut lab, holder, FormatReply::Allows(FormatVersion::FIRST)), None);
+        let allowed = FormatVersion::MACHINES;
+        assert_eq!(poll(&mut lab, holder, FormatReply::Allows(allowed)), Some(allowed));
+        assert_eq!(poll(&mut lab, holder, ALLOWS_ALL), Some(FormatVersion::NEWEST));
+    }
+}
+
+#[test]
+fn a_node_that_does_not_report_its_setting_holds_back_all_but_a_new_cluster() {
+    for reply in [FormatReply::OldBinary, FormatReply::NoResponse] {
+        let mut lab = polling_leader(FormatVersion::KEYS);
+        lab.link_down(GATEWAY);
+        assert_eq!(poll(&mut lab, node(GATEWAY), reply), None);
+        let mut lab = polling_leader(FormatVersion::FIRST);
+        lab.link_down(GATEWAY);
+        assert_eq!(poll(&mut lab, node(GATEWAY), reply), Some(FormatVersion::NEWEST));
+    }
+}
+
+#[test]
+fn a_reply_to_an_earlier_poll_does_not_count() {
+    let mut lab = polling_leader(FormatVersion::KEYS);
+    let outdated = lab.proposer.take_format_queries();
+    for _ in 0..6000 / HEARTBEAT {
+        lab.advance_with_acks(HEARTBEAT);
+    }
+    for query in outdated {
+        lab.proposer.on_format_reply(at(lab.now), query, ALLOWS_ALL);
+    }
+    lab.advance_with_acks(HEARTBEAT);
+    assert_eq!(highest_proposed_format(&lab), None);
+}
+
+#[test]
+fn a_request_to_the_keys_waits_for_a_slow_node_and_is_refused_if_a_node_forbids_keys() {
+    let mut lab = polling_leader(FormatVersion::FIRST);
+    lab.link_up(GATEWAY);
+    let command = put(1, 11, "a", "1");
+    lab.submit(6, std::slice::from_ref(&command));
+    assert_eq!(poll(&mut lab, node(GATEWAY), FormatReply::NoResponse), None);
+    assert_eq!(returned_to_gateway(&lab.seen), []);
+    poll(&mut lab, node(GATEWAY), FormatReply::Allows(FormatVersion::SNAPSHOTS));
+    assert_eq!(
+        returned_to_gateway(&lab.seen),
+        [refused(6, vec![command.id], RejectReason::OldPrograms)]
+    );
+}
+
+const ALLOWS_ALL: FormatReply = FormatReply::Allows(FormatVersion::NEWEST);
+
+/// Returns a leader that polls the other nodes, all of which can read the newest format version.
+fn polling_leader(in_force: FormatVersion) -> Lab {
+    let mut lab = Lab::leading();
+    lab.proposer.shared.polls_formats = true;
+    for id in 1..=8 {
+        lab.step(Input::Readable(node(id), FormatVersion::NEWEST));
+    }
+    lab.receive(ToProposer::Delivered {
+        learner: learner(7),
+        slot: slot(0),
+        format: Some(in_force),
+        quota: None,
+        file: None,
+    });
+    lab
+}
+
+/// Returns the nodes that the leader polls, after checking that all roles are among them.
+fn other_nodes() -> Vec<NodeId> {
+    let queries = polling_leader(FormatVersion::KEYS).proposer.take_format_queries();
+    let nodes: Vec<NodeId> = queries.iter().map(|query| query.node).collect();
+    assert!([2, 4, 7, GATEWAY].iter().all(|id| nodes.contains(&node(*id))), "{nodes:?}");
+    nodes
+}
+
+/// Runs the next poll, in which `special` sends `reply`, and all other nodes allow every version.
+/// Returns the highest version that the leader has proposed since its election.
+fn poll(lab: &mut Lab, special: NodeId, reply: FormatReply) -> Option<FormatVersion> {
+    wait_for_links(lab);
+    let queries = lab.proposer.take_format_queries();
+    assert_ne!(queries, []);
+    for query in queries {
+        let reply = if query.node == special { reply } else { ALLOWS_ALL };
+        lab.proposer.on_format_reply(at(lab.now), query, reply);
+    }
+    lab.advance_with_acks(HEARTBEAT);
+    highest_proposed_format(lab)
+}
+
+fn highest_proposed_format(lab: &Lab) -> Option<FormatVersion> {
+    let proposals = lab.proposals();
+    let commands = proposals.iter().flat_map(|(_, batch)| batch.commands()).flatten();
+    let raised = |command: Command| {
+        let Operation::RaiseFormat { version } = command.operation else { return None };
+        Some(version)
+    };
+    commands.filter_map(raised).max()
 }
 
 /// Advances the clock beyond the time for which a new leader expects further links.

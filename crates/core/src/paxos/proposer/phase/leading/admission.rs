@@ -87,10 +87,11 @@ impl Leading {
             let expects_links = now.since(self.elected_at) < WAIT_FOR_LINKS_AFTER_ELECTION;
             let assumed = if expects_links { FormatVersion::NEWEST } else { FormatVersion::FIRST };
             // The version may still be reached if the learners' reports lag behind, if a raise is
-            // already proposed, or if all nodes can read it.
+            // already proposed, or if all nodes can read it and none is known to hold it back.
             !self.pipeline.are_earlier_slots_delivered()
                 || self.control_commands.highest_proposed_format() >= version
                 || shared.cluster.highest_common_format(&shared.config, assumed) >= Some(version)
+                    && !self.format_polls.has_ruled_out(version)
         })
     }
 

@@ -6,7 +6,7 @@
 //! proposes the difference. Reports lag behind the log, so the leader remembers what it has
 //! proposed already. The next leader starts afresh, because those proposals may have been lost.
 
-use super::Leading;
+use super::{FormatQuery, FormatReply, Leading};
 use crate::kv::{Quota, Request};
 use crate::paxos::edits::KnownFile;
 use crate::paxos::proposer::shared::Shared;
@@ -61,14 +61,19 @@ impl ControlCommands {
 
 impl Leading {
     /// Proposes to raise the cluster's format version, to the highest one that all nodes on voting
-    /// machines and all learners of the epoch can read. If an older binary comes back later, it
-    /// waits instead of misreading anything, because nodes send each other only what the receiver
-    /// can read.
-    pub(super) fn propose_format_raise(&mut self, shared: &Shared) {
-        let Some(version) = shared.format_to_raise_to() else { return };
-        if self.is_resigning_or_epoch_ending()
-            || self.control_commands.highest_proposed_format >= version
-        {
+    /// machines and all learners of the epoch can read, and that every node allows. If an older
+    /// binary comes back later, it waits instead of misreading anything, because nodes send each
+    /// other only what the receiver can read.
+    pub(super) fn propose_format_raise(&mut self, shared: &Shared, now: Instant) {
+        let Some(readable) = shared.format_to_raise_to() else { return };
+        let reported = shared.log.format().unwrap_or_default();
+        let reached = reported.max(self.control_commands.highest_proposed_format);
+        if self.is_resigning_or_epoch_ending() || reached >= readable {
+            return;
+        }
+        let Some(allowed) = self.poll_allowed_format(shared, now, reached) else { return };
+        let version = readable.min(allowed);
+        if version <= reached {
             return;
         }
         self.control_commands.highest_proposed_format = version;
@@ -77,6 +82,43 @@ impl Leading {
             version.get().into(),
             Operation::RaiseFormat { version },
         );
+    }
+
+    /// Returns the highest format version that the other nodes allow, or `None` while that is not
+    /// known. `reached` is the version that is in force, or that this leader has proposed.
+    fn poll_allowed_format(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        reached: FormatVersion,
+    ) -> Option<FormatVersion> {
+        if !shared.polls_formats {
+            return Some(FormatVersion::NEWEST);
+        }
+        // A poll is less strict in the first version. But a learner that is catching up reports
+        // that version in an old cluster too, so wait for a report of all earlier slots.
+        if reached == FormatVersion::FIRST && !self.pipeline.are_earlier_slots_delivered() {
+            return None;
+        }
+        let nodes = shared.cluster.nodes_except(shared.config.me.node());
+        self.format_polls.advance(now, &shared.cluster, &nodes, reached)
+    }
+
+    /// Returns the queries for the allowed format version that the host must send now.
+    pub(crate) fn take_format_queries(&mut self) -> Vec<FormatQuery> {
+        self.format_polls.take_queries()
+    }
+
+    /// Handles the `reply` to `query`. If it was the last one, a raise is proposed at once.
+    pub(crate) fn on_format_reply(
+        &mut self,
+        shared: &Shared,
+        now: Instant,
+        query: FormatQuery,
+        reply: FormatReply,
+    ) {
+        self.format_polls.on_reply(query, reply);
+        self.propose_format_raise(shared, now);
     }
 
     /// Proposes the command that begins this leader's term (etcd's `raft_term`), once the cluster's

@@ -10,6 +10,7 @@
 //! - `admission` decides which commands enter the queue.
 //! - `accept` proposes batches and counts the votes.
 //! - `control` proposes the leader's own commands, such as a higher format version.
+//! - `format_poll` asks all nodes whether they allow that version.
 //! - `reconfiguration` changes the members, and `calls` changes the table of machines.
 //!
 //! They work on four types: the `pipeline` of slots, the `spares` (the acceptors that get requests
@@ -21,6 +22,7 @@ mod admission;
 mod calls;
 mod change;
 mod control;
+mod format_poll;
 mod heartbeats;
 mod pipeline;
 mod reconfiguration;
@@ -34,6 +36,8 @@ pub(crate) use self::admission::WAIT_FOR_LINKS_AFTER_ELECTION;
 pub use self::calls::Calling;
 use self::change::MemberChange;
 use self::control::ControlCommands;
+use self::format_poll::FormatPolls;
+pub use self::format_poll::{FormatQuery, FormatReply};
 use self::heartbeats::Heartbeats;
 pub(crate) use self::pipeline::Pipeline;
 use self::spares::SpareAcceptors;
@@ -108,6 +112,8 @@ pub(crate) struct Leading {
     heartbeats: Heartbeats,
     /// Tracks the commands that the leader has proposed by itself, such as a higher format version.
     control_commands: ControlCommands,
+    /// Asks the other nodes which format version they allow.
+    format_polls: FormatPolls,
     /// The commands that learners have submitted and that are queued or proposed, so that
     /// duplicates can be dropped. A command that advances the lease clock (a tick) is keyed by the
     /// number of the previous tick. Any other command has the key `None`.
@@ -155,6 +161,7 @@ impl Leading {
             spares: SpareAcceptors::new(shared.cluster.quorum(), &promised, is_near),
             heartbeats: Heartbeats::new(now, shared.cluster.acceptors()),
             control_commands: ControlCommands::new(next_slot.previous()),
+            format_polls: FormatPolls::default(),
             learner_commands: BTreeMap::new(),
             member_change: None,
             resign_by: None,
@@ -259,7 +266,7 @@ impl Leading {
         }
         let resend = shared.config.settings.resend;
         self.pipeline.resend_overdue(now, resend, self.ballot, shared.cluster.acceptors(), out);
-        self.propose_format_raise(shared);
+        self.propose_format_raise(shared, now);
         self.propose_new_term(shared, now);
         self.propose_quota_if_changed(shared);
         self.readmit_acceptors(shared, now, out);
@@ -323,7 +330,7 @@ impl Leading {
         if is_new_format {
             // In a new cluster, the first key-value requests are waiting for the next format
             // version. So propose it now, instead of with the next heartbeat.
-            self.propose_format_raise(shared);
+            self.propose_format_raise(shared, now);
             self.propose_new_term(shared, now);
         }
         self.propose_first_file_record(shared);
