@@ -3,10 +3,10 @@
 //! The nodes' configuration lists the machines of this table instead of those in the file. So
 //! dialling, certificate checks and admission all follow the table.
 
-use paxosd_config::{Config, MachineConfig};
+use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::paxos::machines::{File, LocalMemberTable};
 use paxosd_core::types::{Ballot, Epoch, Role};
-use paxosd_storage::member_table;
+use paxosd_storage::{DiskError, member_table};
 use tokio::sync::watch;
 
 use super::Shared;
@@ -27,6 +27,12 @@ pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedMemberTabl
         record_file_edits(member_table, config);
     }
     watch::Sender::new(stored)
+}
+
+/// Fails if a newer binary wrote the stored table of the machine on which `node` runs. Blocks.
+pub(super) fn check_not_newer(config: &Config, node: &NodeConfig) -> Result<(), DiskError> {
+    let Some(machine) = config.sharing_machine(&node.name) else { return Ok(()) };
+    member_table::check_not_newer(&config.member_table_file(&machine.name))
 }
 
 /// Returns the configuration `file` with its machines replaced by those of `member_table`. Returns

@@ -80,6 +80,7 @@ impl PreparedNode {
         neighbours: Arc<Neighbours>,
         failed: Failure,
     ) -> anyhow::Result<Self> {
+        member_table::check_not_newer(config, &me)?;
         let (member_table, life) = neighbours.shared_machine_state(config, &me);
         let in_file = config.node(me.id).cloned();
         let config = member_table::applied(config, member_table.borrow().as_ref());

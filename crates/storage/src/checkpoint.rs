@@ -151,7 +151,7 @@ pub(super) fn has_checkpoint(dir: &Path) -> bool {
 /// Reads the checkpoint in `dir`. Returns `None` if there is none.
 ///
 /// # Errors
-/// When the checkpoint cannot be read or is damaged.
+/// When the checkpoint cannot be read or is damaged, or a newer binary wrote it.
 pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     let path = &dir.join(FILE_NAME);
     let damaged = |reason: &str| DiskError::Damaged { path: path.into(), reason: reason.into() };
@@ -174,8 +174,11 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     if actual_crc != crc {
         return Err(damaged("its checksum is wrong"));
     }
+    if let Some(newer) = state.newer_format() {
+        return Err(DiskError::newer(path, newer));
+    }
     let state = is_decoded.then_some(state).and_then(Decoder::finish_checked);
-    state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
+    state.map(Some).ok_or_else(|| damaged("its contents are wrong"))
 }
 
 #[cfg(test)]

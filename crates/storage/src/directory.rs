@@ -10,7 +10,7 @@ use std::sync::{Arc, MutexGuard};
 
 use paxosd_core::paxos::log_file::{Checkpoint, LogFile};
 use paxosd_core::types::locks::Mutex;
-use paxosd_core::types::{Role, StorageId};
+use paxosd_core::types::{NewerFormat, Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
 
@@ -245,6 +245,7 @@ impl Directory {
 pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     let error = match read_checkpoint(dir) {
         Ok(checkpoint) => return Ok(checkpoint),
+        Err(error) if NewerFormat::is_cause_of(&error) => return Err(error),
         Err(error) => error,
     };
     tracing::warn!(%error, "cannot read the checkpoint; replaying more of the log instead");

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use paxosd_core::paxos::journal::StorageError;
+use paxosd_core::types::NewerFormat;
 
 use super::uncached::is_bad_sector;
 
@@ -97,6 +98,12 @@ impl DiskError {
         self.is_missing()
             || matches!(self, Self::Damaged { .. })
             || matches!(self, Self::Io { source, .. } if is_lost(source))
+    }
+
+    /// Returns the error for the intact file `path`, which a newer binary wrote. It does not count
+    /// as damage.
+    pub(super) fn newer(path: &Path, newer: NewerFormat) -> Self {
+        Self::io("read", path)(newer)
     }
 
     /// Returns a function for `map_err` that adds the operation and the path to an I/O error.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use paxosd_core::paxos::codec::record::Summary;
 use paxosd_core::paxos::scrub::newest_summary;
-use paxosd_core::types::{NodeId, Role, StorageId};
+use paxosd_core::types::{NewerFormat, NodeId, Role, StorageId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -128,6 +128,9 @@ pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)
     let damaged = |reason: String| DiskError::Damaged { path: path.clone(), reason };
     let FormatOnly { format } =
         serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
+    if format > IDENTITY_FILE_VERSION && is_of_other_layout(&text) {
+        return Err(DiskError::newer(&path, NewerFormat(None)));
+    }
     if format != IDENTITY_FILE_VERSION {
         return Err(damaged(format!("its format is {format}, not {IDENTITY_FILE_VERSION}")));
     }
@@ -199,14 +202,7 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
     let may_be_readable_later =
         text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     let text = text.unwrap_or_default();
-    let is_other_format = serde_json::from_slice(&text)
-        .is_ok_and(|FormatOnly { format }| format != IDENTITY_FILE_VERSION);
-    // An unknown version number may just be corruption. That is the case if the stored checksum
-    // matches after the number is replaced with `IDENTITY_FILE_VERSION`.
-    let is_only_format_corrupt = |stored: IdentityFile| {
-        stored.check == IdentityFile { format: IDENTITY_FILE_VERSION, ..stored }.checksum()
-    };
-    if is_other_format && !serde_json::from_slice(&text).is_ok_and(is_only_format_corrupt) {
+    if is_of_other_layout(&text) {
         return None;
     }
     let (reader, segments) = Reader::open_in(dir).ok()?;
@@ -226,6 +222,18 @@ pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<Stor
         epoch.cluster == expected.cluster && owners.all(|(owner, _)| owner.node() == expected.node)
     });
     (role == expected.role && is_ours).then_some(storage)
+}
+
+/// Returns whether another version of paxosd wrote the identity file `text`.
+fn is_of_other_layout(text: &[u8]) -> bool {
+    let has_other_number = serde_json::from_slice(text)
+        .is_ok_and(|FormatOnly { format }| format != IDENTITY_FILE_VERSION);
+    // An unknown version number may just be corruption. That is the case if the stored checksum
+    // matches after the number is replaced with `IDENTITY_FILE_VERSION`.
+    let is_only_number_corrupt = |stored: IdentityFile| {
+        stored.check == IdentityFile { format: IDENTITY_FILE_VERSION, ..stored }.checksum()
+    };
+    has_other_number && !serde_json::from_slice(text).is_ok_and(is_only_number_corrupt)
 }
 
 pub(super) fn new_storage_id() -> StorageId {

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use paxosd_core::paxos::machines::{LocalMemberTable, Notes};
 use paxosd_core::types::machines::Table;
-use paxosd_core::types::{Batch, Epoch};
+use paxosd_core::types::{Batch, Epoch, NewerFormat};
 use serde::{Deserialize, Serialize};
 
 use super::{DiskError, durable, replace_file};
@@ -77,10 +77,24 @@ impl TryFrom<String> for TableEpoch {
 /// is recoverable, because the machine's acceptor and learner store the epoch too.
 #[must_use]
 pub fn load(file: &Path) -> Option<LocalMemberTable> {
+    let MemberTableJson { notes, epoch } = read_intact(file)?.ok()?;
+    LocalMemberTable::stored(epoch.0, notes)
+}
+
+/// Fails if a newer binary wrote `file`. A machine must not start then: it would treat the table
+/// as lost, and replace it.
+pub fn check_not_newer(file: &Path) -> Result<(), DiskError> {
+    match read_intact(file) {
+        Some(Err(_)) => Err(DiskError::newer(file, NewerFormat(None))),
+        Some(Ok(_)) | None => Ok(()),
+    }
+}
+
+/// Decodes the JSON in `file`. Returns `None` if the file is missing, or its checksum is wrong.
+fn read_intact(file: &Path) -> Option<serde_json::Result<MemberTableJson>> {
     let text = fs::read_to_string(file).ok()?;
     let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
-    let MemberTableJson { notes, epoch } = serde_json::from_str(json).ok()?;
-    LocalMemberTable::stored(epoch.0, notes)
+    Some(serde_json::from_str(json))
 }
 
 /// Durably writes `member_table` to `file`, unless the file already contains it. If `member_table`

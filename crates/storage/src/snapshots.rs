@@ -181,10 +181,13 @@ impl Snapshot {
     fn decode(&self, mut state: Decoder) -> Result<Checkpoint, DiskError> {
         let damaged = || DiskError::Damaged {
             path: self.path.clone(),
-            reason: "its contents are corrupt, or a later version wrote it".into(),
+            reason: "its contents are corrupt".into(),
         };
         for offset in (0..self.length).step_by(READ_CHUNK_BYTES) {
             state.add(&self.part(offset, READ_CHUNK_BYTES)?).map_err(|_| damaged())?;
+        }
+        if let Some(newer) = state.newer_format() {
+            return Err(DiskError::newer(&self.path, newer));
         }
         state.finish().ok_or_else(damaged)
     }

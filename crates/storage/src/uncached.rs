@@ -98,7 +98,7 @@ fn is_checkpoint_or_snapshot_intact(open: &File, file: FileId) -> io::Result<boo
     Ok(if file == FileId::Checkpoint {
         expected == Some(crc)
     } else {
-        state.and_then(Decoder::finish).is_some()
+        state.is_some_and(|state| state.newer_format().is_some() || state.finish().is_some())
     })
 }
 

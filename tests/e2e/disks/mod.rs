@@ -165,7 +165,7 @@ pub(crate) fn done(cluster: &Cluster, line: &str) -> String {
 }
 
 /// Waits for a finding of this `kind`, and returns it as text.
-fn finding(cluster: &Cluster, kind: &str) -> String {
+pub(crate) fn finding(cluster: &Cluster, kind: &str) -> String {
     cluster.poll(&format!("`why` finds {kind}"), || {
         let report: Value = serde_json::from_str(&run(cluster, "why --output json").1).ok()?;
         report["findings"].as_array()?.iter().find(|it| it["kind"] == kind).map(Value::to_string)

@@ -1,4 +1,6 @@
 //! Compatibility with the released versions: their stored data, and rolling upgrades.
 
+mod format_max;
+mod newer;
 pub(crate) mod stored;
 mod upgrade;

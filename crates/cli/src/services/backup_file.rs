@@ -1,10 +1,12 @@
 //! Opens, writes and describes backup files.
 
+use std::error::Error;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 use paxosd_core::kv::Store;
+use paxosd_core::types::NewerFormat;
 use paxosd_storage::Replacement;
 
 use crate::output::exit::{Exit, Failure};
@@ -12,6 +14,10 @@ use crate::output::{self, count_with_noun};
 
 /// The file name that means standard input or standard output.
 pub(crate) const STDIO_FILE_NAME: &str = "-";
+
+/// The hint for a backup, an archive or a directory that a newer version of paxosd wrote.
+pub(crate) const NEWER_DATA_HINT: &str =
+    "keep this data, and repeat the command with the version of paxosd that the cluster ran";
 
 /// Creates the temporary file for a backup that will replace `file`.
 pub(crate) fn create_temporary_backup(file: &Path) -> io::Result<Replacement> {
@@ -61,7 +67,8 @@ pub(crate) fn backup_write_failure(file: &Path, error: &io::Error) -> Failure {
 }
 
 /// The failure for a backup that cannot be used because of `error`.
-pub(crate) fn unusable_backup_failure(file: &Path, error: &dyn std::error::Error) -> Failure {
+pub(crate) fn unusable_backup_failure(file: &Path, error: &(dyn Error + 'static)) -> Failure {
     let message = format!("the backup {} cannot be used: {error}", file.display());
-    Failure::new(Exit::Error, message).hint("use another backup")
+    let hint = if NewerFormat::is_cause_of(error) { NEWER_DATA_HINT } else { "use another backup" };
+    Failure::new(Exit::Error, message).hint(hint)
 }

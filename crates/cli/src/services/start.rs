@@ -47,6 +47,7 @@ pub(crate) fn decide_start_querying_peers(
 /// - Whether the peers know of new machines. Here, the configuration file lists them.
 pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.member_table_file(&own.name);
+    member_table::check_not_newer(&file).map_err(anyhow::Error::new)?;
     let directory = if member_table::has_data(&config.data_dir, own.number()) {
         Directory::Member
     } else if member_table::load(&file).is_some_and(|table| table.machines().len() > 1) {

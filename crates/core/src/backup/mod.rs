@@ -38,10 +38,10 @@ use uuid::Uuid;
 
 pub use self::restore::{Continuation, LoadError, load, skip};
 use crate::kv::RAISE_MAX;
-use crate::paxos::codec::record::{Record, Summary};
+use crate::paxos::codec::record::{Record, RecordError, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
-use crate::types::{Epoch, FormatVersion, Index, Revision, Slot, StorageId};
+use crate::types::{Epoch, FormatVersion, Index, NewerFormat, Revision, Slot, StorageId};
 
 /// The first bytes of every backup. The last byte is the version of the file format.
 const MAGIC: [u8; 8] = *b"PXBACKU1";
@@ -89,7 +89,7 @@ pub struct Contents {
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file cannot be read.
+    /// The file cannot be read, because of an I/O error or because a newer binary wrote it.
     #[error("cannot read it: {0}")]
     Io(#[from] io::Error),
     /// The file is not a backup, or has a later version of the file format.
@@ -140,14 +140,17 @@ impl Contents {
         [&MAGIC[..], &encode_part(HEAD_PART, &head)].concat()
     }
 
-    fn decode(mut head: Bytes) -> Option<Self> {
-        let hash = head.try_get_u128_le().ok()?;
-        let Ok(Record::Summary(Summary::Learner { epoch, slot, index, format, .. })) =
-            Record::decode(head)
+    fn decode(Part { offset, kind, mut payload }: Part) -> Result<Self, BackupError> {
+        let unreadable = || damaged(offset, "its head cannot be read");
+        let hash = payload.try_get_u128_le().ok().filter(|_| kind == HEAD_PART);
+        let hash = hash.ok_or_else(unreadable)?;
+        let record = Record::decode(payload).map_err(|error| newer_or(error, unreadable))?;
+        let Record::Summary(Summary::Learner { epoch: Some(epoch), slot, index, format, .. }) =
+            record
         else {
-            return None;
+            return Err(unreadable());
         };
-        Some(Self { epoch: epoch?, slot, index, format, hash })
+        Ok(Self { epoch, slot, index, format, hash })
     }
 }
 
@@ -269,9 +272,7 @@ impl<R: Read> Backup<R> {
         if magic.len() < MAGIC.len() {
             return Err(BackupError::Cut { at });
         }
-        let head = read_part(&mut input, &mut at)?;
-        let contents = Contents::decode(head.payload).filter(|_| head.kind == HEAD_PART);
-        let contents = contents.ok_or_else(|| damaged(head.offset, "its head cannot be read"))?;
+        let contents = Contents::decode(read_part(&mut input, &mut at)?)?;
         let mut state_machine = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
         let mut highest_revision_seen = Revision::ZERO;
@@ -290,6 +291,9 @@ impl<R: Read> Backup<R> {
             while next.kind == SNAPSHOT_PART {
                 snapshot.add(&next.payload).map_err(|_| unreadable())?;
                 next = read_part(&mut input, &mut at)?;
+            }
+            if let Some(newer) = snapshot.newer_format() {
+                return Err(BackupError::Io(newer.into()));
             }
             state_machine = snapshot.finish().ok_or_else(unreadable)?.into_log();
         }
@@ -418,7 +422,13 @@ fn next_entry(begin: u64, payload: &mut Bytes) -> Result<StoredEntry, BackupErro
     let length = payload.try_get_u32_le().map_err(|_| broken())?;
     let length = usize::try_from(length).ok().filter(|length| *length <= payload.len());
     let record = Record::decode(payload.split_to(length.ok_or_else(broken)?));
-    record.ok().and_then(StoredEntry::from_record).ok_or_else(broken)
+    StoredEntry::from_record(record.map_err(|error| newer_or(error, broken))?).ok_or_else(broken)
+}
+
+/// Converts the `error` of a record in a part whose checksum is correct. `otherwise` returns the
+/// error for a record that no newer binary can have written.
+fn newer_or(error: RecordError, otherwise: impl FnOnce() -> BackupError) -> BackupError {
+    error.newer_format().map(NewerFormat::into).map_or_else(otherwise, BackupError::Io)
 }
 
 /// Reads the part that begins at byte `at`, and advances `at` past it.

@@ -1,6 +1,7 @@
 //! The format version: which operations, records and message fields a binary can read.
 
-use std::fmt;
+use std::error::Error;
+use std::{fmt, io, iter};
 
 /// A version of the format in which nodes store and exchange data. Version 1 is that of the first
 /// release.
@@ -118,5 +119,45 @@ impl Default for FormatVersion {
 impl fmt::Display for FormatVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
+    }
+}
+
+/// The error for stored data that a newer binary wrote, with its format version if that is known.
+///
+/// Such data is not damaged, so nothing may quarantine, repair or replace it. Report this error
+/// only for bytes whose checksum is correct: a flipped bit can look like a higher version too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewerFormat(pub Option<FormatVersion>);
+
+impl NewerFormat {
+    /// The words with which the message begins, by which `paxosd why` recognizes it.
+    pub const WORDS: &str = "a newer version of paxosd wrote it";
+
+    /// Returns whether `error` or one of its causes is an I/O error that wraps this error.
+    #[must_use]
+    pub fn is_cause_of(error: &(dyn Error + 'static)) -> bool {
+        let causes = iter::successors(Some(error), |&error| error.source());
+        causes
+            .filter_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref())
+            .any(|wrapped| wrapped.is::<Self>() || Self::is_cause_of(wrapped))
+    }
+}
+
+impl fmt::Display for NewerFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(Self::WORDS)?;
+        if let Some(version) = self.0 {
+            write!(f, " in format version {version}")?;
+        }
+        let newest = FormatVersion::NEWEST;
+        write!(f, ", and this binary reads formats up to {newest}: run the newer version")
+    }
+}
+
+impl Error for NewerFormat {}
+
+impl From<NewerFormat> for io::Error {
+    fn from(newer: NewerFormat) -> Self {
+        Self::other(newer)
     }
 }

@@ -35,6 +35,8 @@ pub use epoch::{
     Epoch, EpochDigest, EpochError, EpochId, LogLimits, Membership, Relation, Succession,
 };
 pub use format::FormatVersion;
+#[doc(hidden)]
+pub use format::NewerFormat;
 pub use listing::{FileRecord, Listing};
 pub use node::{
     AcceptorId, LearnerId, NodeId, NodeIdError, ProposerId, Role, RoleError, StorageId,

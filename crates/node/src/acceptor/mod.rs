@@ -77,7 +77,7 @@ pub enum AcceptorState {
     Stranger(EpochId),
     /// The acceptor does not vote in this epoch, because its data directory is an old copy.
     Outdated(EpochId),
-    /// The acceptor does not vote, because its journal is damaged. The text describes the damage.
+    /// The acceptor does not vote, because it cannot read its journal. The text says why.
     Damaged(String),
 }
 
@@ -205,6 +205,14 @@ pub fn start(
                 .context("start the acceptor's thread")?;
             status
         }
+        Err(ref error @ JournalError::Storage { ref source, .. })
+            if error.newer_format().is_some() =>
+        {
+            let why = format!("its journal cannot be read, because {source}");
+            error!("this acceptor does not vote: {why}");
+            locked_directory = Some(Arc::new(identities.directory));
+            watch::channel(AcceptorStatus::damaged(why)).1
+        }
         Err(
             error @ (JournalError::Storage { .. }
             | JournalError::TooLarge { .. }
@@ -245,7 +253,7 @@ impl AcceptorStatus {
         }
     }
 
-    /// Returns the status of an acceptor that does not vote, because its journal is damaged.
+    /// Returns the status of an acceptor that does not vote, because it cannot read its journal.
     fn damaged(why: String) -> Self {
         Self {
             state: AcceptorState::Damaged(why),

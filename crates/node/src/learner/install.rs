@@ -57,6 +57,11 @@ impl Task {
                 );
                 return Some(());
             }
+            TransferCheck::Newer(newer) => {
+                let act = format!("load the snapshot of {learner}");
+                self.shared.failed.fail(anyhow::Error::new(newer).context(act));
+                return None;
+            }
             TransferCheck::NoSpace => {
                 warn!(%slot, %learner, "the disk has no space for the snapshot");
                 self.learner.put_off_arrived(self.shared.clock.now(), arrived);

@@ -260,6 +260,9 @@ impl LogThread {
         let Some(incoming) = self.incoming_snapshot_file.take().filter(fits) else {
             return TransferCheck::NoSpace;
         };
+        if let Some(newer) = reception.newer_format() {
+            return TransferCheck::Newer(newer);
+        }
         let Some(transfer) = reception.check(slot, &reader_of(&incoming), &incoming.skipped_range)
         else {
             return TransferCheck::Damaged;

@@ -12,8 +12,8 @@ use paxosd_core::paxos::log_file::{
     Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
 };
 use paxosd_core::paxos::message::ToLearner;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Epoch, Slot};
+use paxosd_core::types::{NewerFormat, locks::Mutex};
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
 use paxosd_storage::{Directory, Segments};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -86,6 +86,8 @@ pub(super) enum LogWrite {
 pub(super) enum TransferCheck {
     Intact(Transfer),
     Damaged,
+    /// The snapshot is intact, but this binary is too old to read it.
+    Newer(NewerFormat),
     NoSpace,
 }
 

@@ -86,8 +86,8 @@ impl Fleet {
 
 impl Computer {
     /// Returns this machine's response to a peer that asks for its cluster.
-    fn cluster(&mut self) -> Option<PeerCluster> {
-        let founded = self.proposer()?.formed()?.id().founded;
+    fn cluster(&self) -> Option<PeerCluster> {
+        let founded = self.proposer_epoch()?.id().founded;
         Some(PeerCluster { address: self.own.address.clone(), founded })
     }
 }

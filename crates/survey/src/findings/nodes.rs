@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use paxosd_core::types::Role;
+use paxosd_core::types::{NewerFormat, Role};
 
 use super::directories::{directory_advice, is_in_same_named_cluster};
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
@@ -128,6 +128,11 @@ impl ClusterView<'_> {
             let why = why.trim_start_matches("journal: ").trim_start_matches("epoch: ");
             let why = why.trim_start_matches("this acceptor does not vote: ");
             let text = format!("{name} does not vote: {why}.");
+            if why.contains(NewerFormat::WORDS) {
+                let advice =
+                    "Keep its directory, and start it with the version of the other nodes.";
+                return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
+            }
             return Some(finding(Kind::AcceptorNotVoting, &[node], text, directory_advice(node)));
         }
         let reason = reason?;

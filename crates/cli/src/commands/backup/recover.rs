@@ -6,13 +6,13 @@ use std::{io, iter};
 
 use paxosd_config::Env;
 use paxosd_core::paxos::journal::Torn;
-use paxosd_core::types::{AcceptorId, Index, Role};
+use paxosd_core::types::{AcceptorId, Index, NewerFormat, Role};
 use paxosd_storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
 
 use crate::args::RecoverArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::backup_file::describe_keys_and_leases;
+use crate::services::backup_file::{NEWER_DATA_HINT, describe_keys_and_leases};
 use crate::services::restore::FoundingLearner;
 use crate::services::restore::machines::ETCD_FLAGS_NOTE;
 
@@ -177,6 +177,10 @@ fn survivors_error_to_failure(error: SurvivorsError) -> Failure {
         }
         SurvivorsError::Disk(DiskError::InUse { .. }) => "stop this node first",
         SurvivorsError::Strangers { .. } => "name only directories of one cluster",
+        SurvivorsError::Unreadable { source, .. } if source.newer_format().is_some() => {
+            NEWER_DATA_HINT
+        }
+        SurvivorsError::Disk(disk_error) if NewerFormat::is_cause_of(disk_error) => NEWER_DATA_HINT,
         SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) if is_access_error(&error) => {
             "the data may be good: check the path, the user who runs this, and the mount"
         }

@@ -15,7 +15,7 @@ use paxosd_core::backup::archive::{
     Archiver, Bucket as _, Catalog, Chain, Head, OBJECT_BYTES, Shortfall, discard, expire,
     expire_broken,
 };
-use paxosd_core::types::Instant;
+use paxosd_core::types::{Instant, NewerFormat};
 use paxosd_node::clock::Clock;
 use rand_chacha::rand_core::Rng as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -33,6 +33,10 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// When the archiver stops, it checks that the bucket lists all uploaded objects. If an object is
 /// not listed yet, the archiver waits this long and checks again.
 const WAIT_FOR_OBJECT_IN_LISTING: Duration = Duration::from_secs(2);
+
+/// The hint for an archiver that still runs an older binary than the cluster.
+const UPGRADE_ARCHIVER_HINT: &str =
+    "\n  hint: install the version of the nodes here, and restart the archiver";
 
 /// An event that another thread or task sends to the archiver's main loop.
 enum ArchiverEvent {
@@ -257,9 +261,11 @@ impl ArchiverDriver<'_> {
             Err(error) if self.is_fatal(&error) => return Err(self.archive.io_failure(&error)),
             Err(error) => {
                 self.learners.prefer_next_learner();
+                let hint =
+                    if NewerFormat::is_cause_of(&error) { UPGRADE_ARCHIVER_HINT } else { "" };
                 warn_if_changed(
                     &mut self.last_base_warning,
-                    format!("a base was not stored: {error}"),
+                    format!("a base was not stored: {error}{hint}"),
                 );
             }
         }

@@ -24,14 +24,14 @@ use std::path::Path;
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, LaterChanges, Target};
-use paxosd_core::types::{Epoch, Slot};
+use paxosd_core::types::{Epoch, NewerFormat, Slot};
 
 use self::bucket::Archive;
 use crate::args::MomentArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::output::{self, moment, printable};
-use crate::services::backup_file::describe_keys_and_leases;
+use crate::services::backup_file::{NEWER_DATA_HINT, describe_keys_and_leases};
 
 /// Whether the argument `place` of `paxosd restore` names an archive: a directory or a URL.
 pub(crate) fn is_archive(place: &Path) -> bool {
@@ -196,6 +196,9 @@ pub(crate) fn replay_failure(
             .append_hint("the archive ends there: later changes, if any, are not uploaded yet"),
         ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
             failure.hint(nearest(head))
+        }
+        ArchiveError::Broken(why, None) if why.to_string().contains(NewerFormat::WORDS) => {
+            failure.hint(NEWER_DATA_HINT)
         }
         ArchiveError::Broken(_, None) => {
             failure.hint("with the right key, `paxosd archive list URL` shows the other chains")

@@ -85,6 +85,7 @@ impl Members {
     /// Returns the members that are stored in `dir`. Before the first start, returns those of the
     /// restored snapshot, or else those of the flags.
     pub(super) fn load_or_derive(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
+        member_table::check_not_newer(&dir.member_table_file()).map_err(anyhow::Error::new)?;
         let given = Self::from_flags(flags)
             .map(|members| Self { last_given: Some(members.peer_urls.clone()), ..members });
         let Some(mut stored) = dir.read_stored_members()? else {

@@ -93,7 +93,9 @@ impl Head {
     pub(super) fn read(response: &mut impl Read) -> io::Result<Self> {
         let (kind, payload) = next_part(response)?;
         let head = Self::decode(payload).filter(|_| kind == ARCHIVE_HEAD_PART);
-        head.ok_or_else(|| io::Error::other("its head is damaged, or of a later version"))
+        head.ok_or_else(|| {
+            io::Error::other("its head is of another kind than this version of paxosd reads")
+        })
     }
 
     fn decode(mut payload: Bytes) -> Option<Self> {

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 
-use super::objects::{BASE_RESPONSE_NUMBER, ResponseDownload, next_part};
+use super::objects::{BASE_RESPONSE_NUMBER, ResponseDownload};
 use super::replay::read_next_entries;
 use super::{Bucket, Catalog, Head, Span};
-use crate::backup::{Contents, MAGIC};
+use crate::backup::{Contents, MAGIC, read_part};
 use crate::kv::Request;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Epoch, Operation, Slot};
@@ -95,7 +95,7 @@ fn is_restored_copy(own: &Head, other: &Head) -> bool {
 fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
     Head::read(base).ok()?;
     base.read_exact(&mut [0; MAGIC.len()]).ok()?;
-    Some(Contents::decode(next_part(base).ok()?.1)?.epoch)
+    Some(Contents::decode(read_part(base, &mut 0).ok()?).ok()?.epoch)
 }
 
 impl LaterChanges {

@@ -192,6 +192,8 @@ pub(super) fn verify_remaining_parts(response: &mut impl Read, number: u64) -> i
                 .get_or_insert_with(Decoder::without_keys)
                 .add(&payload)
                 .map_err(|_| damaged())?;
+        } else if let Some(newer) = snapshot.as_ref().and_then(Decoder::newer_format) {
+            return Err(newer.into());
         } else if snapshot.take().is_some_and(|decoder| decoder.finish().is_none()) {
             return Err(damaged());
         } else if kind == END_PART {
@@ -221,6 +223,27 @@ pub(super) fn to_io_error(error: BackupError) -> io::Error {
 mod tests {
     use super::*;
     use crate::backup::{end_part, snapshot_part};
+    use crate::paxos::codec::record::Record;
+    use crate::types::xxh3::xxh3_128;
+    use crate::types::{FormatVersion, NewerFormat};
+
+    #[test]
+    fn a_snapshot_counts_as_newer_only_if_its_digest_is_correct() {
+        let mut summary = bytes::BytesMut::new();
+        let version = FormatVersion::new(FormatVersion::NEWEST.get() + 1);
+        Record::Format { version }.encode(&mut summary);
+        let mut fields = Vec::new();
+        prost::encoding::bytes::encode(2, &summary.freeze(), &mut fields);
+        prost::encoding::bytes::encode(6, &b"keys in a newer encoding".to_vec(), &mut fields);
+        let error_with = |digest: u128| {
+            let snapshot = snapshot_part(&[&fields[..], &digest.to_le_bytes()].concat());
+            let base = [&MAGIC[..], &snapshot, &end_part()].concat();
+            verify_remaining_parts(&mut &*base, BASE_RESPONSE_NUMBER).unwrap_err()
+        };
+        let digest = xxh3_128(&fields);
+        assert!(NewerFormat::is_cause_of(&error_with(digest)));
+        assert!(error_with(digest ^ 1).to_string().contains("damaged"));
+    }
 
     #[test]
     fn a_base_with_a_damaged_snapshot_in_intact_parts_is_refused() {

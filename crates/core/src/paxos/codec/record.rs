@@ -42,7 +42,7 @@ use uuid::Uuid;
 use crate::types::machines::SealedTable;
 use crate::types::{
     AcceptorId, Ballot, Batch, Epoch, EpochDigest, FileRecord, FormatVersion, Incarnation, Index,
-    LearnerId, Listing, LogLimits, NodeId, ProposerId, Slot, StorageId, Succession,
+    LearnerId, Listing, LogLimits, NewerFormat, NodeId, ProposerId, Slot, StorageId, Succession,
 };
 
 /// One record of a journal.
@@ -177,6 +177,23 @@ pub enum RecordError {
     /// There are more bytes than the record needs.
     #[error("{0} unexpected bytes after the end of the record")]
     Trailing(usize),
+}
+
+impl RecordError {
+    /// Returns the newer format, if this error means that a newer binary wrote the record. The
+    /// caller must have verified the record's checksum.
+    pub(crate) const fn newer_format(self) -> Option<NewerFormat> {
+        match self {
+            Self::Format(version) => Some(NewerFormat(Some(version))),
+            Self::Kind(_) | Self::Version { .. } => Some(NewerFormat(None)),
+            Self::Truncated(_)
+            | Self::Flag(_)
+            | Self::Node(_)
+            | Self::Cluster
+            | Self::Order
+            | Self::Trailing(_) => None,
+        }
+    }
 }
 
 impl From<TryGetError> for RecordError {

@@ -28,8 +28,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{Generation, StorageError};
+use super::{Generation, JournalError, Position, StorageError};
 use crate::paxos::codec::record::{Record, RecordError};
+use crate::types::NewerFormat;
 use crate::types::planted::{Bug, planted};
 
 /// Size of a header, in bytes.
@@ -152,6 +153,21 @@ pub(super) enum PayloadError {
     Length,
     #[error(transparent)]
     Record(#[from] RecordError),
+}
+
+impl PayloadError {
+    /// Returns the journal's error for the frame at `position`, whose checksum is correct.
+    pub(super) fn at(self, position: Position) -> JournalError {
+        let newer = match self {
+            Self::Version(_) => Some(NewerFormat(None)),
+            Self::Length => None,
+            Self::Record(error) => error.newer_format(),
+        };
+        newer.map_or_else(
+            || JournalError::damaged(position, self),
+            |newer| JournalError::newer(position, newer),
+        )
+    }
 }
 
 /// Returns the size of a frame with `payload` bytes of payload, without the zeros that are written

@@ -48,7 +48,7 @@ use super::log_file::ValueFile;
 use super::scrub::FileId;
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::planted::{Bug, planted};
-use crate::types::{Ballot, Index, Slot};
+use crate::types::{Ballot, Index, NewerFormat, Slot};
 
 /// The number of a segment: 1, 2, 3, … A number is never used twice, even if the file is reused.
 /// Each batch stores this number, which distinguishes it from stale batches in a reused file.
@@ -175,6 +175,19 @@ impl JournalError {
             }
             Self::TooLarge { .. } | Self::SegmentSize { .. } => false,
         }
+    }
+
+    /// Returns the newer format, if the files cannot be read because a newer binary wrote them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn newer_format(&self) -> Option<NewerFormat> {
+        let Self::Storage { source, .. } = self else { return None };
+        source.cause().copied()
+    }
+
+    /// Returns the error for an intact batch that a newer binary wrote. That is not damage.
+    pub(crate) fn newer(position: Position, newer: NewerFormat) -> Self {
+        Self::Storage { act: "read a newer format", position, source: StorageError::new(newer) }
     }
 
     /// Returns a function for `map_err` that adds the operation and position to a storage error.
@@ -782,7 +795,6 @@ pub fn find_batch(
         let reason = format!("this batch belongs to segment {}", valid_frame.stamp.generation);
         return Err(JournalError::damaged(position, reason));
     }
-    let records =
-        valid_frame.records().map_err(|reason| JournalError::damaged(position, reason))?;
+    let records = valid_frame.records().map_err(|error| error.at(position))?;
     Ok(Some(Frame { records, next: Position { offset: valid_frame.end, ..position } }))
 }

@@ -540,8 +540,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         self.state
             .check_batch(position, valid_frame, is_segment_skipped)
             .map_err(|reason| JournalError::damaged(position, reason))?;
-        let records =
-            valid_frame.records().map_err(|reason| JournalError::damaged(position, reason))?;
+        let records = valid_frame.records().map_err(|error| error.at(position))?;
         if position.offset == 0 && records.is_empty() {
             return Err(JournalError::damaged(
                 position,

@@ -237,8 +237,9 @@ fn a_newer_format_is_refused_even_in_the_last_batch() {
     let crc = crc32c::crc32c(&frame[8..HEADER_BYTES + payload]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
     assert!(u64::try_from(payload).unwrap() < length);
-    let error = reopen(storage).unwrap_err().to_string();
-    assert!(error.contains("format version 2"), "{error}");
+    let error = reopen(storage).unwrap_err();
+    assert!(error.newer_format().is_some(), "{error}");
+    assert!(!error.is_damage(), "{error}");
 }
 
 #[test]

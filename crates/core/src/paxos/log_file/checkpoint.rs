@@ -23,7 +23,7 @@ use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::Generation;
 use crate::paxos::state_machine::StateMachine;
 use crate::types::xxh3::Hash128;
-use crate::types::{Epoch, Index, Slot, StorageId};
+use crate::types::{Epoch, Index, NewerFormat, Slot, StorageId};
 
 /// The Protobuf field number under which a checkpoint stores each chunk (piece) of the key-value
 /// store.
@@ -202,6 +202,14 @@ impl FieldLayout {
     }
 }
 
+/// The one field of a checkpoint's head that names its format version.
+#[derive(prost::Message)]
+struct SummaryField {
+    /// The same field as [`CheckpointBytes::summary`].
+    #[prost(bytes = "bytes", tag = "2")]
+    summary: Bytes,
+}
+
 /// Decodes a checkpoint or snapshot while its bytes arrive. The decoder builds up the state, and
 /// does not keep the bytes.
 ///
@@ -267,11 +275,31 @@ impl Decoder {
     /// Returns the checkpoint. `None` if it is incomplete or invalid, or its digest is wrong.
     #[must_use]
     pub fn finish(mut self) -> Option<Checkpoint> {
-        let buffer = self.buffer.split();
-        match buffer.strip_suffix(&self.digest.bytes())? {
-            head if head.is_empty() || head == DIGEST_PREFIX => self.finish_checked(),
-            _ => None,
+        if !self.ends_with_correct_digest() {
+            return None;
         }
+        self.buffer.clear();
+        self.finish_checked()
+    }
+
+    /// Returns the newer format, if the checkpoint is intact but a newer binary wrote it. Call this
+    /// after the last bytes. If the decoder computes no digest, the caller must have verified them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn newer_format(&self) -> Option<NewerFormat> {
+        self.newer_format_in_head().filter(|_| self.skips_digest || self.ends_with_correct_digest())
+    }
+
+    /// Returns the newer format that the head names, although no checksum has confirmed that yet.
+    fn newer_format_in_head(&self) -> Option<NewerFormat> {
+        let SummaryField { summary } = SummaryField::decode(&self.head[..]).ok()?;
+        Record::decode(summary).err()?.newer_format()
+    }
+
+    /// Returns whether all that is left in the buffer is the digest of the earlier bytes.
+    fn ends_with_correct_digest(&self) -> bool {
+        let before_digest = self.buffer.strip_suffix(&self.digest.bytes());
+        before_digest.is_some_and(|prefix| prefix.is_empty() || prefix == DIGEST_PREFIX)
     }
 
     /// Returns the checkpoint without verifying its digest, for bytes that the caller has verified.
@@ -317,6 +345,11 @@ impl Decoder {
             let field = self.buffer.split_to(layout.length).freeze();
             if !self.skips_digest {
                 self.digest.0.update(&field);
+            }
+            if layout.is_store_piece && self.keys.is_none() && !self.skips_keys {
+                // The keys of a newer format may not decode. Skip them and continue to the digest,
+                // which tells a newer format from damage.
+                self.skips_keys = self.newer_format_in_head().is_some();
             }
             if !(layout.is_store_piece && self.skips_keys) {
                 self.add_field(Field::decode(field)?)?;

@@ -12,7 +12,7 @@ use super::start::HEADER_BYTES;
 use super::stream::len_as_u64;
 use super::transfer::reader_of;
 use super::{Decoder, LogStart, ReadAt, Transfer};
-use crate::types::Slot;
+use crate::types::{NewerFormat, Slot};
 
 /// If the receiver's current key-value store is no larger than this, the receiver loads the
 /// incoming store while it arrives, and holds both in memory.
@@ -78,6 +78,13 @@ impl Reception {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.received_bytes
+    }
+
+    /// Returns the newer format, if the snapshot has arrived intact but a newer binary wrote it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn newer_format(&self) -> Option<NewerFormat> {
+        self.snapshot_decoder.as_ref()?.newer_format()
     }
 
     /// Verifies the transfer after its last part, like [`Transfer::check`], but reads back only the
