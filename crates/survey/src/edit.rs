@@ -30,6 +30,10 @@ pub struct PendingEdit {
     /// long. The change waits a few seconds to see whether they are only restarting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub may_be_restarting: Vec<String>,
+    /// Whether the proposer's own file requests nothing, and this is the held part of a change that
+    /// most other machines' files request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_others: bool,
 }
 
 impl PendingEdit {

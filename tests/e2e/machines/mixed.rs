@@ -49,6 +49,9 @@ fn change_members_under(leader: &str) {
 
     lead(&site);
     give_and_wait(&site, ADMIN_FILE, &["machine1", "machine2"]);
+    let refused = site.run("members remove machine1 machine2 machine4 machine5 machine6");
+    assert_eq!(refused.status.code(), Some(4));
+    site.wait_for_voters(&[1, 2, 4, 5, 6]);
     let removed = site.ok("members remove machine5 machine6");
     assert!(removed.contains("members: machine1, machine2, machine4\n"), "{removed}");
     site.kill("machine5");

@@ -39,6 +39,7 @@ fn members_apply_carries_out_a_held_removal_even_of_the_leader() {
     site.ok("members lead machine4");
     give(&site, "old.yaml", &FIRST);
     site.wait_for("get proposer4 /members", "held");
+    wait_for_words(&site, "The file of proposer1 removes acceptor4");
 
     let refused = site.run("members apply --config cluster.yaml");
     assert_eq!(refused.status.code(), Some(4), "the user's file lists it: {}", text(&refused));

@@ -684,6 +684,8 @@ bugs! {
     FileEvictsCalledVoter,
     /// An edit that was held because its machine was running is applied once that machine is down.
     ForgetHeldRemoval,
+    /// A held removal is applied once somebody adds an unrelated machine to the same old file.
+    AdditionReleasesHold,
     /// An edit of the configuration file removes a voter that a call has added while it restarts.
     TrustBriefAbsence,
     /// An edit that replaces a voter that a call has added waits for an operator.

@@ -74,6 +74,7 @@ fn describe_table_edit(shared: &Shared, edit: &TableEdit) -> Option<PendingEdit>
         unconfirmed_by: unconfirmed_by.collect(),
         held: machine_names(table, &edit.held),
         may_be_restarting: machine_names(table, &edit.watched),
+        is_of_others: edit.is_of_others,
         ..PendingEdit::default()
     };
     for (number, line) in &edit.lines {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use paxosd_core::paxos::coordinator::Request;
 use paxosd_core::paxos::machines::MemberCall;
 use paxosd_core::paxos::proposer::Members;
+use paxosd_core::types::NodeId;
 use paxosd_core::types::machines::Machine;
 use rand::RngExt;
 
@@ -27,14 +28,10 @@ impl Fleet {
         let needs_operator = !adds && removed.is_some_and(|number| self.is_from_call(number));
         self.expected.retain(|machine| Some(machine.number) != removed);
         if adds {
-            self.last_number += 1;
-            let new = line(self.last_number, nodes, self.free_address());
-            self.expected.push(new.clone());
-            let mut computer = Computer::new(new, self.expected.clone(), &mut self.rng);
             // Alone in its file, it would form a cluster. The daemon has a marker against that.
             let is_alone = before.len() == 1 && removed.is_some();
-            computer.file.extend(before.iter().filter(|_| is_alone).cloned());
-            self.computers.insert(self.last_number, computer);
+            let also_listed = if is_alone { &before[..] } else { &[] };
+            self.start_machine_of_file(nodes, also_listed);
         }
         self.give_file(&before, &before);
         self.give_file(&before, &self.expected.clone());
@@ -89,6 +86,16 @@ impl Fleet {
         }
         self.wait_for_expected_members("a leader that the files remove hands over");
         self.computers.remove(&leader);
+    }
+
+    /// Starts a new machine with these `nodes`. Its file has the expected machines, and those that
+    /// are `also_listed`.
+    fn start_machine_of_file(&mut self, nodes: [NodeId; 4], also_listed: &[Machine]) {
+        self.last_number += 1;
+        let new = line(self.last_number, nodes, self.free_address());
+        self.expected.push(new.clone());
+        let file = [&self.expected[..], also_listed].concat();
+        self.computers.insert(self.last_number, Computer::new(new, file, &mut self.rng));
     }
 
     /// Gives `file` to the `machines`, one after the other.
@@ -162,6 +169,19 @@ pub(crate) fn an_old_file_removes_no_added_machine_even_if_it_stops_later() {
         fleet.crash(number, Some(fleet.now));
     }
     fleet.assert_stays(4, LONG_ABSENCE);
+}
+
+/// Somebody adds a fifth machine to the old file, which lacks the fourth.
+pub(crate) fn a_later_addition_releases_no_held_removal() {
+    let mut fleet = grown_fleet();
+    let nodes = *table(&fleet.read()).free.first().expect("some ids are free");
+    fleet.expected.pop();
+    let old = fleet.expected.clone();
+    fleet.give_file(&old, &old);
+    fleet.assert_stays(4, EDIT_TIME);
+    fleet.start_machine_of_file(nodes, &[]);
+    fleet.give_file(&old, &fleet.expected.clone());
+    fleet.assert_stays(4, EDIT_TIME * 4);
 }
 
 /// The old file arrives while the fourth machine restarts.

@@ -67,6 +67,7 @@ pub const CASES: &[Case] = &[
         bug: Bug::ForgetHeldRemoval,
         play: fleet::an_old_file_removes_no_added_machine_even_if_it_stops_later,
     },
+    Case { bug: Bug::AdditionReleasesHold, play: fleet::a_later_addition_releases_no_held_removal },
     Case {
         bug: Bug::TrustBriefAbsence,
         play: fleet::an_old_file_removes_no_added_machine_that_restarts,

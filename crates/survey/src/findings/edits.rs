@@ -20,7 +20,8 @@ impl ClusterView<'_> {
         let edits = self
             .with_role(Role::Proposer)
             .filter_map(|proposer| Some((proposer, proposer.state()?.file.as_ref()?)));
-        let Some((node, edit)) = edits.min_by_key(|(node, _)| node.target.id != leader) else {
+        let own_edits = edits.filter(|(_, edit)| !edit.is_of_others);
+        let Some((node, edit)) = own_edits.min_by_key(|(node, _)| node.target.id != leader) else {
             return;
         };
         let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);

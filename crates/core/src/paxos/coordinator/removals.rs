@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::Observation;
 use crate::paxos::machines::{FileEdit, LocalMemberTable};
 use crate::types::Instant;
-use crate::types::machines::Machine;
+use crate::types::machines::{Entry, Machine};
 use crate::types::planted::{Bug, planted};
 
 /// How long a machine that was running must be absent before a file may remove it. A restart takes
@@ -93,19 +93,30 @@ impl Absences {
         observed: &Observation,
         reports: &[EditReport<'_>],
     ) -> Stance {
-        let protected = protected_voters(table, edit);
-        let is_held = |machine: &Machine| {
-            let was_held = table.held_removals().contains(&machine.number)
-                || reports.iter().any(|report| report.stance.held().contains(&machine.number));
-            is_linked(machine, observed) || was_held && !planted(Bug::ForgetHeldRemoval)
+        let was_held = |machine: &Machine| {
+            let is_reported =
+                |report: &EditReport<'_>| report.stance.held().contains(&machine.number);
+            (table.held_removals().contains(&machine.number) || reports.iter().any(is_reported))
+                && !planted(Bug::ForgetHeldRemoval)
         };
+        let mut protected = deleted_voters(table, edit);
+        // A machine that is added to the file later does not release a hold, because the file may
+        // still be the old one.
+        let is_replacement = is_replacement(table, edit, protected.len());
+        protected.retain(|Entry { id, machine, .. }| {
+            let stays_held = was_held(machine) && !planted(Bug::AdditionReleasesHold);
+            id.is_from_call()
+                && (!is_replacement || stays_held)
+                && !planted(Bug::FileEvictsCalledVoter)
+        });
+        let is_held = |machine: &Machine| is_linked(machine, observed) || was_held(machine);
         let may_be_running = |machine: &Machine| {
             self.down_from.get(&machine.number).is_none_or(|down_from| now < *down_from)
                 && !planted(Bug::TrustBriefAbsence)
         };
         let numbers = |is_wanted: &dyn Fn(&Machine) -> bool| -> BTreeSet<u64> {
-            let wanted = protected.iter().filter(|machine| is_wanted(machine));
-            wanted.map(|machine| machine.number).collect()
+            let wanted = protected.iter().filter(|entry| is_wanted(&entry.machine));
+            wanted.map(|entry| entry.machine.number).collect()
         };
         let held = numbers(&is_held);
         if !held.is_empty() {
@@ -157,22 +168,19 @@ impl fmt::Display for EditReport<'_> {
     }
 }
 
-/// Returns the voters that a call has added, and that `edit` deletes without a replacement.
-///
-/// A file does not say which new line replaces which machine. So the deleted voters count as
-/// replaced only if the edit adds at least as many machines.
-fn protected_voters<'t>(table: &'t LocalMemberTable, edit: &FileEdit) -> Vec<&'t Machine> {
+/// Returns the voting machines that `edit` deletes.
+fn deleted_voters<'t>(table: &'t LocalMemberTable, edit: &FileEdit) -> Vec<&'t Entry> {
     let entries = table.table().entries.iter();
     let deleted = entries.filter(|entry| edit.get(&entry.machine.number) == Some(&None));
-    let deleted: Vec<_> = deleted.filter(|entry| entry.machine.votes_in(table.epoch())).collect();
+    deleted.filter(|entry| entry.machine.votes_in(table.epoch())).collect()
+}
+
+/// Returns whether `edit` replaces the `deleted_count` voters that it deletes. A file does not say
+/// which new line replaces which machine, so the edit must add at least as many machines.
+fn is_replacement(table: &LocalMemberTable, edit: &FileEdit, deleted_count: usize) -> bool {
     let added =
         edit.values().flatten().filter(|line| table.table().numbered(line.number).is_none());
-    let is_replacement = added.count() >= deleted.len() && !planted(Bug::HoldReplacement);
-    if is_replacement || planted(Bug::FileEvictsCalledVoter) {
-        return Vec::new();
-    }
-    let from_calls = deleted.into_iter().filter(|entry| entry.id.is_from_call());
-    from_calls.map(|entry| &entry.machine).collect()
+    added.count() >= deleted_count && !planted(Bug::HoldReplacement)
 }
 
 fn is_linked(machine: &Machine, observed: &Observation) -> bool {

@@ -67,6 +67,8 @@ pub(super) struct RunningRequest {
     /// Until when the request tries again after a transient refusal.
     retry_deadline: Instant,
     deadline: Instant,
+    /// Whether the first half of the request has already changed the members.
+    is_half_done: bool,
 }
 
 #[derive(Debug)]
@@ -110,6 +112,7 @@ impl RunningRequest {
             stage: Stage::Beginning(request),
             retry_deadline: now + timeout.min(TRANSIENT_REFUSAL_WAIT_MAX),
             deadline: now + timeout,
+            is_half_done: false,
         }
     }
 
@@ -120,9 +123,15 @@ impl RunningRequest {
         coordinator: &Coordinator,
     ) -> Poll<Result<(), RequestFailure>> {
         loop {
-            match self.step(context, coordinator)? {
+            let mut step = self.step(context, coordinator);
+            // The caller must not hear that nothing has changed if something has.
+            if self.is_half_done {
+                step = step.or(Err(RequestFailure::Unfinished(None)));
+            }
+            match step? {
                 Step::Wait => return Poll::Pending,
                 Step::Enter(stage) => {
+                    self.is_half_done |= matches!(self.stage, Stage::Relisting(_));
                     self.stage = stage;
                     self.retry_deadline =
                         self.deadline.min(context.now + TRANSIENT_REFUSAL_WAIT_MAX);

@@ -31,6 +31,8 @@ pub struct TableEdit {
     pub held: BTreeSet<u64>,
     /// The numbers of the machines for which it is not known yet whether they belong in `held`.
     pub watched: BTreeSet<u64>,
+    /// Whether only other machines have this edit. `lines` then has only the held removals.
+    pub is_of_others: bool,
 }
 
 /// One proposer's part in keeping the table of machines.
@@ -135,7 +137,8 @@ impl TableFollower {
             let held = reports.values().flat_map(|report| report.stance.held());
             let held: BTreeSet<u64> = held.copied().collect();
             let lines: FileEdit = held.iter().map(|number| (*number, None)).collect();
-            return (!lines.is_empty()).then(|| TableEdit { lines, held, ..TableEdit::default() });
+            let edit = TableEdit { lines, held, is_of_others: true, ..TableEdit::default() };
+            return (!edit.lines.is_empty()).then_some(edit);
         }
         let edits: Reports<'_> =
             edit_reports(observed).map(|(node, report)| (node, report.edit)).collect();

@@ -90,7 +90,7 @@ fn describe_pending_edit(edit: &PendingEdit) -> String {
     lines.map(|(title, names)| titled_name_line(title, names)).collect()
 }
 
-fn is_voter(machine: &TableMachine) -> bool {
+pub(super) fn is_voter(machine: &TableMachine) -> bool {
     matches!(machine.stage, MachineStage::Voting | MachineStage::Moving)
 }
 

@@ -1,5 +1,6 @@
 //! `paxosd members`: shows and changes which acceptors and learners are members of the cluster.
 
+mod apply;
 mod change;
 mod display;
 mod removal;
@@ -11,12 +12,12 @@ use paxosd_config::Env;
 use paxosd_core::types::Role;
 use paxosd_survey::MembersResponse;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
+use self::apply::Application;
 use self::change::{build_members_change, expand_machines, warn_if_replacement_is_already_member};
 use self::removal::{
-    Leaving, check_no_last_copy_is_removed, find_leaving_machines, remove_machines,
-    warn_if_certificates_stay_valid,
+    Leaving, check_a_voter_remains, check_no_last_copy_is_removed, find_leaving_machines,
+    remove_machines, warn_if_certificates_stay_valid,
 };
 use crate::args::{Format, MembersCommand, MembersOptions};
 use crate::connect::client::client_for_endpoints;
@@ -30,12 +31,6 @@ const MEMBERS_PATH: &str = "/members";
 
 /// How long the proposers may take to respond to `GET /members`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long the next leader may take to be elected after a handover.
-const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// The pause between two attempts to find that leader.
-const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What one run of `paxosd members` does.
 enum Action<'a> {
@@ -85,28 +80,17 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
     let first_response = get_members(&nodes, &proposers).await?;
     let current = parse_members_response(&first_response)?;
     let post_to_leader = async |path: &str, body: Value| {
-        let post = Call::post(Effect::Write, path, &body)?.for_leader();
-        Ok::<_, Failure>(
-            client_for_endpoints(&nodes.client, &proposers, timeout)?.ask(&post).await?,
-        )
+        send_to_leader(&nodes, &proposers, path, &body, timeout).await
     };
     let response = match Action::resolve(args.order.as_ref(), &current) {
         Action::Show => {
             get_members_from_leader_if_needed(&nodes, &current).await?.unwrap_or(first_response)
         }
         Action::ApplyFile => {
-            let response = get_members_from_leader_if_needed(&nodes, &current)
-                .await?
-                .unwrap_or(first_response);
-            if args.config.is_some() && args.at.urls.is_empty() {
-                check_leader_file_matches_own(&parse_members_response(&response)?, &nodes)?;
-            }
-            let apply = async || post_to_leader("/members/apply", json!({})).await;
-            if current.machines.is_some() {
-                repeat_after_handover(apply).await?
-            } else {
-                apply().await?
-            }
+            let has_own_file = args.config.is_some() && args.at.urls.is_empty();
+            let application =
+                Application { nodes: &nodes, proposers: &proposers, has_own_file, timeout };
+            application.run(current.clone()).await?
         }
         Action::MoveLeader { to } => {
             let response = post_to_leader("/members/leader", json!({ "leader": to })).await?;
@@ -118,6 +102,7 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
             if !force {
                 check_no_last_copy_is_removed(names, &current, &nodes, env).await?;
             }
+            check_a_voter_remains(&leaving, &current)?;
             let staying = remove_machines(&nodes, leaving, timeout).await?;
             get_members(&nodes, &staying).await?
         }
@@ -140,21 +125,16 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
     print_response(&response, args.output, |members| display::describe(members, &machines))
 }
 
-/// Sends a request to the leader, and repeats it for a moment while no proposer leads. The leader
-/// hands over before it applies an edit that removes it, or that only other machines have.
-async fn repeat_after_handover(
-    send: impl AsyncFn() -> Result<RawResponse, Failure>,
+/// Posts `body` to `path` at whichever of the `proposers` leads.
+async fn send_to_leader(
+    nodes: &Nodes,
+    proposers: &[Endpoint],
+    path: &str,
+    body: &Value,
+    timeout: Duration,
 ) -> Result<RawResponse, Failure> {
-    let mut deadline = None;
-    loop {
-        let result = send().await;
-        let deadline = *deadline.get_or_insert(Instant::now() + HANDOVER_WAIT_MAX);
-        let lacks_leader = result.as_ref().is_err_and(|failure| failure.exit == Exit::Unavailable);
-        if !lacks_leader || Instant::now() >= deadline {
-            return result;
-        }
-        sleep(HANDOVER_RETRY_PAUSE).await;
-    }
+    let post = Call::post(Effect::Write, path, body)?.for_leader();
+    Ok(client_for_endpoints(&nodes.client, proposers, timeout)?.ask(&post).await?)
 }
 
 /// Requests the current members from the first of `proposers` that responds.
@@ -190,19 +170,6 @@ fn print_response(
         Format::Json => output::print_response_body(Ok(&response.body)),
         Format::Text => output::print_line(&describe(&parse_members_response(response)?)),
     }
-}
-
-/// Fails if the leader's configuration file removes a node that the user's own file (`nodes`) still
-/// lists. `members apply` applies the leader's file, but the user expects their own file to take
-/// effect.
-fn check_leader_file_matches_own(current: &MembersResponse, nodes: &Nodes) -> Result<(), Failure> {
-    let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
-    let Some(edit) = current.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
-        return Ok(());
-    };
-    let message = format!("the file of the leader {}, but yours does not", edit.described());
-    Err(Failure::new(Exit::Refused, message)
-        .hint("give the leader your file; if its own is right, name that with --config"))
 }
 
 fn parse_members_response(reply: &RawResponse) -> Result<MembersResponse, Failure> {

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use paxosd_config::Env;
-use paxosd_core::paxos::machines::MemberCall;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::MemberId;
 use paxosd_survey::cluster::Machine;
 use paxosd_survey::{Kind, MembersResponse, TableMachine};
 
 use super::change::acceptor_and_learner_of;
+use super::display::is_voter;
 use crate::connect::nodes::Nodes;
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::member_calls::send_member_call;
+use crate::services::member_calls::{CallFailure, send_member_call};
 use crate::services::survey::{UNRESPONSIVE_STATES, fetch_cluster_state};
 
 /// A machine that `members remove` takes out of the table of machines.
@@ -43,11 +44,27 @@ pub(super) fn find_leaving_machines<'a>(
     names.iter().map(find).collect()
 }
 
+/// Fails if every voting machine is among several `leaving` ones. A current leader refuses that
+/// itself. But version 0.4.0 would remove the machines one at a time, and refuse only the last.
+pub(super) fn check_a_voter_remains(
+    leaving: &[Leaving<'_>],
+    current: &MembersResponse,
+) -> Result<(), Failure> {
+    let stays =
+        |machine: &&TableMachine| leaving.iter().all(|gone| gone.id.to_string() != machine.id);
+    let table = current.machines.iter().chain(&current.first_table).flatten();
+    if leaving.len() == 1 || table.filter(stays).any(is_voter) {
+        return Ok(());
+    }
+    Err(CallFailure::Refused(CallRefusal::LastMember.to_string()).into())
+}
+
 /// Removes the `leaving` machines from the table of machines. Returns the endpoints of all
 /// proposers, with those that remain members first.
 ///
-/// The leader removes all machines in one change, or none. Only a leader of version 0.4.0 or older
-/// removes just the first one, so the call is repeated for those that are left.
+/// The leader removes all machines in one change, or none. But if the call passes through a machine
+/// of version 0.4.0 or older, only the first is removed. So the call is repeated for those that are
+/// left.
 pub(super) async fn remove_machines(
     nodes: &Nodes,
     mut leaving: Vec<Leaving<'_>>,
