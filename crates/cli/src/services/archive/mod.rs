@@ -194,11 +194,15 @@ pub(crate) fn replay_failure(
         ArchiveError::Outside(head) if is_end(head) => failure
             .hint(nearest(head))
             .append_hint("the archive ends there: later changes, if any, are not uploaded yet"),
+        ArchiveError::Broken(why, reached) if why.to_string().contains(NewerFormat::WORDS) => {
+            let failure = failure.hint(NEWER_DATA_HINT);
+            match reached {
+                Some(head) => failure.append_hint(&format!("for this version, {}", nearest(head))),
+                None => failure,
+            }
+        }
         ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
             failure.hint(nearest(head))
-        }
-        ArchiveError::Broken(why, None) if why.to_string().contains(NewerFormat::WORDS) => {
-            failure.hint(NEWER_DATA_HINT)
         }
         ArchiveError::Broken(_, None) => {
             failure.hint("with the right key, `paxosd archive list URL` shows the other chains")
@@ -220,5 +224,41 @@ pub(crate) fn replay_failure(
             Failure::new(Exit::Usage, failure.message).hint("leave out --history to see them")
         }
         ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use paxosd_core::paxos::state_machine::StateMachine;
+    use paxosd_core::types::LogLimits;
+
+    use super::*;
+    use crate::args::archive::AccessArgs;
+
+    #[test]
+    fn an_older_chain_does_not_hide_the_hint_for_a_newer_format() {
+        let directory = tempfile::tempdir().unwrap();
+        let url = directory.path().to_str().unwrap();
+        let archive = Archive::open(url, &AccessArgs::default(), false, &Env::new()).unwrap();
+        let catalog = Catalog::read(&archive).unwrap();
+        let limits = LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 };
+        let epoch = Epoch {
+            cluster: "demo".to_owned(),
+            acceptors: BTreeMap::new(),
+            learners: BTreeSet::new(),
+            limits,
+            succession: None,
+            machines: None,
+        };
+        let end_of_older_chain = Head::of(&epoch, &StateMachine::new(limits), 0);
+        let why = io::Error::from(NewerFormat(None));
+        let error = ArchiveError::Broken(why, Some(Box::new(end_of_older_chain)));
+
+        let hint = replay_failure(&archive, &catalog, &error).hint.unwrap();
+
+        assert!(hint.starts_with(NEWER_DATA_HINT), "{hint}");
+        assert!(hint.contains("the nearest point is"), "{hint}");
     }
 }
