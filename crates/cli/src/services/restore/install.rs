@@ -130,28 +130,39 @@ impl Installation {
     /// Fails if this host has the data of another cluster, or of the cluster that was restored with
     /// this same folder.
     fn check_old_data_may_go(&self, env: &Env) -> Result<(), Failure> {
-        let data_dir = &self.config.data_dir;
-        let nodes = OldData::node_names(data_dir).map_err(anyhow::Error::new)?;
-        let is_installed = fs::read_to_string(data_dir.join(INSTALLED_ID_FILE))
-            .is_ok_and(|id| id == self.preparation_id);
-        if is_installed && nodes.contains(&self.machine.node_name(Role::Acceptor)) {
+        let nodes = OldData::node_names(&self.config.data_dir).map_err(anyhow::Error::new)?;
+        if self.is_preparation_installed()
+            && nodes.contains(&self.machine.node_name(Role::Acceptor))
+        {
             let message = format!("{} has already run with these files", self.machine.name);
             return Err(Failure::new(Exit::Refused, message)
                 .hint("to restore once more, begin again with `paxosd init --restore`"));
         }
         let name = &self.config.cluster.name;
-        let installed = Config::load(&self.config_file, env).map(|config| config.cluster.name);
-        match installed {
-            Ok(other) if other != *name && !nodes.is_empty() => {
+        let installed = Config::load(&self.config_file, env).ok();
+        let Some(other) = installed.filter(|config| config.cluster.name != *name) else {
+            return Ok(());
+        };
+        // The other cluster may keep its data in another directory than this cluster.
+        for data_dir in [&other.data_dir, &self.config.data_dir] {
+            if !OldData::node_names(data_dir).map_err(anyhow::Error::new)?.is_empty() {
+                let other = &other.cluster.name;
                 let message =
                     format!("this host has the data of the cluster `{other}`, not of `{name}`");
-                Err(Failure::new(Exit::Refused, message).hint(format!(
+                return Err(Failure::new(Exit::Refused, message).hint(format!(
                     "if it is the right host, stop paxosd, and move the data out of {}",
                     data_dir.display()
-                )))
+                )));
             }
-            Ok(_) | Err(_) => Ok(()),
         }
+        Ok(())
+    }
+
+    /// Returns whether a folder from the same run of `paxosd init --restore` has been installed for
+    /// this data directory.
+    fn is_preparation_installed(&self) -> bool {
+        fs::read_to_string(self.config.data_dir.join(INSTALLED_ID_FILE))
+            .is_ok_and(|id| id == self.preparation_id)
     }
 
     /// Copies the files of the folder, so that only the user of the nodes can read them. The
@@ -196,4 +207,42 @@ fn read_other_files(folder: &Path) -> Result<BTreeMap<OsString, String>, Failure
 fn stop_node_units() {
     let mut systemctl = Command::new("systemctl");
     drop(systemctl.args(["stop", NODE_UNITS]).stdin(Stdio::null()).status());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINES: &str = "\
+machines:
+  - {name: a, host: h1, number: 1}
+  - {name: b, host: h2, number: 2}
+  - {name: c, host: h3, number: 3}
+";
+
+    #[test]
+    fn the_data_of_another_cluster_is_found_in_its_own_data_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let other_data = root.path().join("other");
+        let installed =
+            format!("cluster: {{name: orders}}\ndata_dir: {}\n{MACHINES}", other_data.display());
+        fs::write(root.path().join(CONFIG_FILE), installed).unwrap();
+        assert!(plan_for_machine_b(root.path()).is_ok());
+
+        fs::create_dir_all(other_data.join("learner1/segments")).unwrap();
+
+        let refusal = plan_for_machine_b(root.path()).err().unwrap();
+        assert!(refusal.message.contains("the data of the cluster `orders`"), "{refusal}");
+    }
+
+    /// Writes a folder for the machine `b` with the id `one`, and plans to install it in `root`.
+    fn plan_for_machine_b(root: &Path) -> Result<Installation, Failure> {
+        let folder = root.join("b");
+        fs::create_dir_all(&folder).unwrap();
+        let config = format!("data_dir: {}\n{MACHINES}", root.join("data").display());
+        fs::write(folder.join(CONFIG_FILE), config).unwrap();
+        let marker = format!("{PREPARATION_LINE_PREFIX}one\n");
+        fs::write(folder.join(Config::join_marker_name("b")), marker).unwrap();
+        Installation::plan(&folder, Some(root.join(CONFIG_FILE).as_path()), &Env::new())
+    }
 }
