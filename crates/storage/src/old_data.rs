@@ -43,13 +43,14 @@ impl OldData {
         Ok(names)
     }
 
-    /// Finds and locks the directories in `data_dir`.
+    /// Finds and locks the directories in `data_dir`, except those of the nodes named in `kept`.
     ///
     /// # Errors
     /// When a node still runs, or a directory is a link or a mount point. Moving such a directory
     /// would put the node's new data on another disk.
-    pub fn lock(data_dir: &Path) -> Result<Self, DiskError> {
-        let names = Self::node_names(data_dir)?;
+    pub fn lock(data_dir: &Path, kept: &[String]) -> Result<Self, DiskError> {
+        let mut names = Self::node_names(data_dir)?;
+        names.retain(|name| !kept.contains(name));
         let mut locks = Vec::new();
         for name in &names {
             let path = data_dir.join(name);
@@ -104,15 +105,18 @@ mod tests {
         for folder in ["backups/monday", "acceptor7/lost+found"] {
             fs::create_dir_all(path(folder)).unwrap();
         }
-        assert!(matches!(OldData::lock(dir.path()), Err(DiskError::InUse { .. })));
+        let lock = || OldData::lock(dir.path(), &[]);
+        assert!(matches!(lock(), Err(DiskError::InUse { .. })));
         drop(running);
         symlink("backups", path("acceptor8")).unwrap();
-        assert!(matches!(OldData::lock(dir.path()), Err(DiskError::Io { act: "move", .. })));
+        assert!(matches!(lock(), Err(DiskError::Io { act: "move", .. })));
         fs::remove_file(path("acceptor8")).unwrap();
 
         let table = path("table");
+        let without_learner = OldData::lock(dir.path(), &["learner7".to_owned()]).unwrap();
+        assert_eq!(without_learner.move_aside(&table).unwrap(), None);
         fs::write(&table, "").unwrap();
-        let move_aside = || OldData::lock(dir.path()).unwrap().move_aside(&table).unwrap();
+        let move_aside = || lock().unwrap().move_aside(&table).unwrap();
         assert_eq!(move_aside(), Some(path("before-restore-1")));
         let mut moved = list_names(&path("before-restore-1")).unwrap();
         moved.sort_unstable();

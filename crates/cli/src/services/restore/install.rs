@@ -100,7 +100,7 @@ impl Installation {
     pub(crate) fn run(&self, restore: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let data_dir = &self.config.data_dir;
         stop_node_units();
-        let old_data = OldData::lock(data_dir).map_err(|error| {
+        let old_data = OldData::lock(data_dir, &self.nodes_to_keep()).map_err(|error| {
             Failure::from(anyhow::Error::new(error))
                 .hint("run this as root; if systemd does not run the nodes, stop them first")
         })?;
@@ -163,6 +163,17 @@ impl Installation {
     fn is_preparation_installed(&self) -> bool {
         fs::read_to_string(self.config.data_dir.join(INSTALLED_ID_FILE))
             .is_ok_and(|id| id == self.preparation_id)
+    }
+
+    /// Returns the names of the nodes whose directories must stay. Several machines can share a
+    /// data directory. The first installation moves all old data aside, so from then on a directory
+    /// of another machine is new, and may have the restored data.
+    fn nodes_to_keep(&self) -> Vec<String> {
+        if !self.is_preparation_installed() {
+            return Vec::new();
+        }
+        let others = self.config.machines.iter().filter(|other| other.name != self.machine.name);
+        others.flat_map(MachineConfig::node_names).collect()
     }
 
     /// Copies the files of the folder, so that only the user of the nodes can read them. The
@@ -233,6 +244,22 @@ machines:
 
         let refusal = plan_for_machine_b(root.path()).err().unwrap();
         assert!(refusal.message.contains("the data of the cluster `orders`"), "{refusal}");
+    }
+
+    #[test]
+    fn a_second_machine_in_a_data_directory_keeps_the_restored_data_of_the_first() {
+        let root = tempfile::tempdir().unwrap();
+        let data_dir = root.path().join("data");
+        fs::create_dir_all(&data_dir).unwrap();
+        let is_kept = |installed_id: &str, node: &str| {
+            fs::write(data_dir.join(INSTALLED_ID_FILE), installed_id).unwrap();
+            let installation = plan_for_machine_b(root.path()).unwrap();
+            installation.nodes_to_keep().contains(&node.to_owned())
+        };
+
+        assert!(!is_kept("earlier", "learner1"));
+        assert!(is_kept("one", "learner1"));
+        assert!(!is_kept("one", "learner2"));
     }
 
     /// Writes a folder for the machine `b` with the id `one`, and plans to install it in `root`.
