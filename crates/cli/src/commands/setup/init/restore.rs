@@ -1,6 +1,6 @@
 //! `paxosd init --restore`: prepares a cluster that will be restored from a backup. It writes the
 //! current files for each machine, or prints the flags for each member that uses etcd's flags. It
-//! makes no network calls.
+//! needs no running cluster.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
