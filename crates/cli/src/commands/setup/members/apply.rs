@@ -25,8 +25,8 @@ const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Application<'a> {
     pub(super) nodes: &'a Nodes,
     pub(super) proposers: &'a [Endpoint],
-    /// Whether `nodes` come from a file that the user has named, and so expects to take effect.
-    pub(super) has_own_file: bool,
+    /// The nodes of the file that the user has named, and so expects to take effect.
+    pub(super) own_file: Option<&'a Nodes>,
     pub(super) timeout: Duration,
 }
 
@@ -53,8 +53,8 @@ impl Application<'_> {
     }
 
     async fn check_and_apply(&self, at_leader: &MembersResponse) -> Result<RawResponse, Failure> {
-        if self.has_own_file {
-            check_no_listed_node_is_removed(at_leader, self.nodes)?;
+        if let Some(own_file) = self.own_file {
+            check_no_listed_node_is_removed(at_leader, own_file)?;
         }
         send_to_leader(self.nodes, self.proposers, "/members/apply", &json!({}), self.timeout).await
     }

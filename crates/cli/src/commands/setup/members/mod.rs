@@ -72,24 +72,31 @@ impl<'a> Action<'a> {
 /// Makes the change that `options` request, if any, and prints the members or the new leader.
 pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Failure> {
     let MembersOptions { released: args, force } = options;
-    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let proposers: Vec<Endpoint> =
-        nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
+    let found = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let first_response = get_members(&found, &proposer_endpoints(&found)).await?;
+    let current = parse_members_response(&first_response)?;
+    // A file may lag behind the table of machines, and so lack the leader.
+    let is_known = |name: &String| found.all.iter().any(|node| node.name == *name);
+    let lacks_leader = current.machines.is_some() && !current.leader.iter().all(is_known);
+    let rediscovered = if lacks_leader {
+        found.rediscover(&args.at.urls, args.config.as_deref(), env).await
+    } else {
+        None
+    };
+    let nodes = rediscovered.as_ref().unwrap_or(&found);
+    let proposers = proposer_endpoints(nodes);
     let machines = nodes.machines();
     let timeout = Duration::from_millis(args.timeout_ms);
-    let first_response = get_members(&nodes, &proposers).await?;
-    let current = parse_members_response(&first_response)?;
     let post_to_leader = async |path: &str, body: Value| {
-        send_to_leader(&nodes, &proposers, path, &body, timeout).await
+        send_to_leader(nodes, &proposers, path, &body, timeout).await
     };
     let response = match Action::resolve(args.order.as_ref(), &current) {
         Action::Show => {
-            get_members_from_leader_if_needed(&nodes, &current).await?.unwrap_or(first_response)
+            get_members_from_leader_if_needed(nodes, &current).await?.unwrap_or(first_response)
         }
         Action::ApplyFile => {
-            let has_own_file = args.config.is_some() && args.at.urls.is_empty();
-            let application =
-                Application { nodes: &nodes, proposers: &proposers, has_own_file, timeout };
+            let own_file = (args.config.is_some() && args.at.urls.is_empty()).then_some(&found);
+            let application = Application { nodes, proposers: &proposers, own_file, timeout };
             application.run(current.clone()).await?
         }
         Action::MoveLeader { to } => {
@@ -100,18 +107,18 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
         }
         Action::RemoveMachines { names, leaving } => {
             if !force {
-                check_no_last_copy_is_removed(names, &current, &nodes, env).await?;
+                check_no_last_copy_is_removed(names, &current, nodes, env).await?;
             }
             check_a_voter_remains(&leaving, &current)?;
-            let staying = remove_machines(&nodes, leaving, timeout).await?;
-            get_members(&nodes, &staying).await?
+            let staying = remove_machines(nodes, leaving, timeout).await?;
+            get_members(nodes, &staying).await?
         }
         Action::ChangeNodes { command, leaving } => {
             if !force {
-                check_no_last_copy_is_removed(leaving, &current, &nodes, env).await?;
+                check_no_last_copy_is_removed(leaving, &current, nodes, env).await?;
             }
             let next =
-                build_members_change(&expand_machines(command, &machines)?, &current, &nodes, env)
+                build_members_change(&expand_machines(command, &machines)?, &current, nodes, env)
                     .await?;
             warn_if_replacement_is_already_member(command, &current, &next);
             let response = post_to_leader(MEMBERS_PATH, json!(next)).await?;
@@ -123,6 +130,10 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
         update_admin_file(args.config.as_deref(), &proposers, env).await;
     }
     print_response(&response, args.output, |members| display::describe(members, &machines))
+}
+
+fn proposer_endpoints(nodes: &Nodes) -> Vec<Endpoint> {
+    nodes.with_role(Role::Proposer).map(|node| node.api.clone()).collect()
 }
 
 /// Posts `body` to `path` at whichever of the `proposers` leads.
