@@ -26,7 +26,7 @@ pub(crate) const PREPARATION_LINE_PREFIX: &str = "restore: ";
 /// The name of the configuration file, in the folder and on an installed machine.
 const CONFIG_FILE: &str = "cluster.yaml";
 
-/// The file in the data directory that has the id of the folder that was installed last.
+/// The file in the data directory that has the id of each folder that was installed, one per line.
 const INSTALLED_ID_FILE: &str = "restore-installed";
 
 /// The pattern for the systemd units that run nodes.
@@ -118,7 +118,8 @@ impl Installation {
         // A failed restore can leave files too, and the nodes must be able to read them.
         self.owner.take_tree(&data_dir.join(self.machine.node_name(Role::Learner)))?;
         restored?;
-        write_private_file(data_dir, INSTALLED_ID_FILE, &self.preparation_id)?;
+        let ids = format!("{}{}\n", self.installed_ids(), self.preparation_id);
+        write_private_file(data_dir, INSTALLED_ID_FILE, &ids)?;
         self.owner.take(&data_dir.join(INSTALLED_ID_FILE))?;
         output::print_line(&format!(
             "{} is ready. Start it when ALL machines are ready, and delete {}.",
@@ -161,8 +162,11 @@ impl Installation {
     /// Returns whether a folder from the same run of `paxosd init --restore` has been installed for
     /// this data directory.
     fn is_preparation_installed(&self) -> bool {
-        fs::read_to_string(self.config.data_dir.join(INSTALLED_ID_FILE))
-            .is_ok_and(|id| id == self.preparation_id)
+        self.installed_ids().lines().any(|id| id == self.preparation_id)
+    }
+
+    fn installed_ids(&self) -> String {
+        fs::read_to_string(self.config.data_dir.join(INSTALLED_ID_FILE)).unwrap_or_default()
     }
 
     /// Returns the names of the nodes whose directories must stay. Several machines can share a
@@ -260,6 +264,17 @@ machines:
         assert!(!is_kept("earlier", "learner1"));
         assert!(is_kept("one", "learner1"));
         assert!(!is_kept("one", "learner2"));
+    }
+
+    #[test]
+    fn the_folder_of_an_earlier_restore_is_refused_after_a_later_one() {
+        let root = tempfile::tempdir().unwrap();
+        let data_dir = root.path().join("data");
+        fs::create_dir_all(data_dir.join("acceptor2/segments")).unwrap();
+        fs::write(data_dir.join(INSTALLED_ID_FILE), "one\nlater\n").unwrap();
+
+        let refusal = plan_for_machine_b(root.path()).err().unwrap();
+        assert!(refusal.message.contains("has already run"), "{refusal}");
     }
 
     /// Writes a folder for the machine `b` with the id `one`, and plans to install it in `root`.
