@@ -173,7 +173,7 @@ fn parse_address(host: &str, port: u16) -> anyhow::Result<Address> {
     Ok(Address { host, port })
 }
 
-/// Returns a directory of all other nodes that are configured or not known to be dead.
+/// Returns a directory of all other nodes that are configured, or that gossip still remembers.
 fn directory_of(gossip: &Gossip) -> Directory {
     let mut peers = BTreeMap::new();
     for (member, _) in gossip.members() {

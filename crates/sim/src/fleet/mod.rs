@@ -250,6 +250,8 @@ impl Fleet {
                     .proposer()
                     .filter(|it| it.status(Instant::default()).is_leader)
                     .and_then(|it| it.formed().cloned());
+                // Without a table, nothing ties a proposer to the acceptor of its machine.
+                let epoch = epoch.filter(|epoch| epoch.machines.is_some());
                 assert!(
                     epoch.is_none_or(|it| computer.own.votes_in(&it)),
                     "only a voting machine leads"
