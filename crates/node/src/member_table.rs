@@ -36,15 +36,33 @@ pub(super) fn check_not_newer(config: &Config, node: &NodeConfig) -> Result<(), 
 }
 
 /// Returns the configuration `file` with its machines replaced by those of `member_table`. Returns
-/// `file` unchanged if there is no table, or if `file` does not list this machine.
+/// `file` unchanged if there is no table, or if this machine needs a line and `file` has none.
 #[must_use]
 pub fn applied(file: &Config, member_table: Option<&LocalMemberTable>) -> Config {
     let is_listed = |table: &&LocalMemberTable| {
-        file.lines().into_iter().flatten().any(|line| line.number == table.own().number)
+        file.lines().is_some_and(|lines| {
+            table.needs_no_own_line() || lines.iter().any(|line| line.number == table.own().number)
+        })
     };
     member_table
         .filter(is_listed)
         .map_or_else(|| file.clone(), |table| file.with_machines(&table.machines()))
+}
+
+/// Returns the configuration `file` with a line for the machine `name`, if `file` lacks that
+/// machine and may simply be older than it. The line comes from the machine's stored table. Blocks.
+///
+/// If such a machine did not start, the other machines would take it for lost, and their copies of
+/// the same old file would remove it.
+#[must_use]
+pub fn with_stored_machine(file: &Config, name: &str) -> Option<Config> {
+    let mut lines = file.lines().filter(|_| file.machine(name).is_none())?;
+    let stored = member_table::load(&file.member_table_file(name))?;
+    let is_member = stored.needs_no_own_line()
+        && stored.epoch().cluster == file.cluster.name
+        && member_table::has_data(&file.data_dir, stored.own().number);
+    lines.push(stored.own().clone());
+    (is_member && file.error_with_machines(&lines).is_none()).then(|| file.with_machines(&lines))
 }
 
 /// Compares the machines in the configuration `file` with `member_table`, and records the
@@ -110,12 +128,17 @@ impl Shared {
     /// of order.
     pub(super) fn record_file_edits(&self, file: &Config) {
         if self.me.role == Role::Proposer {
-            self.change_member_table(|member_table| {
-                if let Some(member_table) = member_table {
-                    record_file_edits(member_table, file);
-                }
-            });
+            self.change_existing_member_table(|member_table| record_file_edits(member_table, file));
         }
+    }
+
+    /// Like [`Shared::change_member_table`], but does nothing if the cluster has no table.
+    pub(super) fn change_existing_member_table(&self, change: impl FnOnce(&mut LocalMemberTable)) {
+        self.change_member_table(|member_table| {
+            if let Some(member_table) = member_table {
+                change(member_table);
+            }
+        });
     }
 
     /// Applies `change` to the local member table, and notifies subscribers if the table has

@@ -136,6 +136,9 @@ fn an_old_file_evicts_nobody_and_why_names_it() {
     give_and_wait(&site, ADMIN_FILE, &FIRST[..2]);
     give(&site, "cluster.yaml", &FIRST[..2]);
     site.wait_for("why", "file of machine1, machine2 do not count");
+    site.ok("members lead machine1");
+    let refused = site.run("members apply");
+    assert!(text(&refused).contains("do not count") && !refused.status.success(), "{refused:?}");
     give(&site, ADMIN_FILE, &FIRST[..2]);
     site.wait_for_members(&[1, 2, 4]);
 }

@@ -14,8 +14,7 @@ fn undoing_an_edit_removes_no_machine_that_a_call_has_added() {
     let why = wait_for_words(&site, "a call has added machine4");
     assert!(why.contains("`paxosd members remove machine4`"), "{why}");
 
-    // The edit stays held although machine4 is down, and the others have never seen it since their
-    // start. Otherwise they would now report that it may be restarting.
+    // The edit stays held although machine4 stops, and the others restart.
     for name in FIRST {
         let stored = site.path(&format!("{name}/data/{name}.roster"));
         site.wait("the hold is stored", || fs::read_to_string(&stored).unwrap().contains("held"));
@@ -30,6 +29,28 @@ fn undoing_an_edit_removes_no_machine_that_a_call_has_added() {
 
     give(&site, ADMIN_FILE, &FIRST);
     launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.wait_for_members(&[1, 2, 3, 4]);
+}
+
+#[test]
+fn a_restart_of_all_machines_with_an_old_file_removes_none() {
+    let mut site = grown_cluster();
+    let all = [&FIRST[..], &["machine4"]].concat();
+    for name in &all {
+        site.kill(name);
+    }
+    give(&site, "old.yaml", &all);
+    for name in FIRST {
+        launch(&mut site, Path::new(PROGRAM), name);
+    }
+    site.wait_for("members", "because a call has added: machine4\n");
+
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.ok("keys put hello again --timeout-ms 60000");
+    site.wait_for("get learner4 /keys/hello?consistency=stale", "again");
+    assert!(site.log("machine4").contains("does not list this machine"));
+
+    give(&site, ADMIN_FILE, &all);
     site.wait_for_members(&[1, 2, 3, 4]);
 }
 

@@ -362,6 +362,9 @@ impl MembersService {
                 ))
                 .hint("give all nodes the same file, and start those that it lists"),
             RequestFailure::TableEditRefused(why) => cannot_apply().detail(why.to_string()),
+            RequestFailure::VoidFile(line) => cannot_apply()
+                .detail(format!("the machines in the leader's file do not count: {line}"))
+                .hint("correct or delete that line; if the file is old, put the current one back"),
             RequestFailure::TableEditOvertaken => {
                 Problem::conflict("The members have changed meanwhile")
                     .hint("look at GET /members, and decide again")

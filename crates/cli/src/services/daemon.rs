@@ -8,6 +8,7 @@ use anyhow::Context;
 use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 use paxosd_core::paxos::machines::FormedAlone;
 use paxosd_core::types::Role;
+use paxosd_node::member_table::with_stored_machine;
 use paxosd_node::{HugePages, StartOver, telemetry};
 
 use crate::args::RunArgs;
@@ -31,6 +32,9 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let huge_pages = HugePages::disable();
     let file = config_file(args.config.as_deref(), env);
     let config = Config::load(&file, env)?;
+    let completed = args.name.first().and_then(|name| with_stored_machine(&config, name));
+    let lacks_own_line = completed.is_some();
+    let config = completed.unwrap_or(config);
     let nodes = selected_nodes(args, file, &config, env).map_err(|errors| {
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
@@ -46,6 +50,13 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {
         tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    if lacks_own_line {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "the configuration file does not list this machine, which a call has added; it starts \
+             from its table of machines, so give it the current file, or stop it if it was removed"
+        );
     }
     let outcome = paxosd_api::daemon::run_blocking(config, nodes, log, huge_pages);
     drop(last_lines);

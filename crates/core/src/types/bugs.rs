@@ -688,6 +688,8 @@ bugs! {
     AdditionReleasesHold,
     /// An edit of the configuration file removes a voter that a call has added while it restarts.
     TrustBriefAbsence,
+    /// When a cluster restarts with an old file, that file removes the machines that start late.
+    TrustAbsenceAfterStart,
     /// An edit that replaces a voter that a call has added waits for an operator.
     HoldReplacement,
     /// `members apply` reports success without applying a held edit that removes the leader.

@@ -55,11 +55,7 @@ async fn probe_new_address(shared: &Shared, epoch: &Epoch, machine: &Machine) ->
         .ok()?;
     let health: Value = serde_json::from_slice(&reply.body).ok()?;
     if *health.get("name")? == format!("{}{}", Role::Proposer, machine.number) {
-        shared.change_member_table(|member_table| {
-            if let Some(member_table) = member_table {
-                member_table.on_arrived(machine);
-            }
-        });
+        shared.change_existing_member_table(|member_table| member_table.on_arrived(machine));
     }
     Some(())
 }

@@ -301,11 +301,12 @@ impl CoordinatorHost {
                         CoordinatorInput::ContactEnded(contact, has_responded)
                     });
                 }
-                Effect::HoldRemovals(numbers) => self.shared.change_member_table(|member_table| {
-                    if let Some(member_table) = member_table {
-                        member_table.hold_removals(numbers);
-                    }
-                }),
+                Effect::HoldRemovals(numbers) => {
+                    self.shared.change_existing_member_table(|table| table.hold_removals(numbers));
+                }
+                Effect::SetKnownDown(numbers) => {
+                    self.shared.change_existing_member_table(|table| table.set_known_down(numbers));
+                }
                 Effect::RequestEnded(id, result) => {
                     if let Some(reply) = self.request_callers.remove(&id) {
                         send_reply(reply, result);

@@ -135,6 +135,10 @@ impl Fleet {
                 let member_table = computer.member_table.as_mut().expect("only a table has holds");
                 member_table.hold_removals(numbers);
             }
+            Effect::SetKnownDown(numbers) => {
+                let member_table = computer.member_table.as_mut().expect("it is about the table");
+                member_table.set_known_down(numbers);
+            }
             Effect::RequestEnded(id, result) => drop(computer.ended_requests.insert(id, result)),
             Effect::CallEnded(id, outcome) => self.on_call_ended(number, id, outcome),
             Effect::Event(_) => {}

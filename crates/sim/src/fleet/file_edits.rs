@@ -194,6 +194,28 @@ pub(crate) fn an_old_file_removes_no_added_machine_that_restarts() {
     fleet.assert_stays(4, LONG_ABSENCE);
 }
 
+/// All machines stop, and the first three start with the old file.
+pub(crate) fn a_file_at_a_start_removes_only_a_machine_that_was_down_before() {
+    for was_down in [false, true] {
+        let mut fleet = grown_fleet();
+        let old = without(&fleet.expected, 4);
+        fleet.crash(4, None);
+        if was_down {
+            fleet.pass(LONG_ABSENCE / 3);
+        }
+        for number in 1..=3 {
+            fleet.crash(number, Some(fleet.now));
+            fleet.computer(number).set_file(&old);
+        }
+        if was_down {
+            fleet.expected = old;
+            fleet.check();
+        } else {
+            fleet.assert_stays(4, LONG_ABSENCE + EDIT_TIME);
+        }
+    }
+}
+
 /// An edit replaces the fourth machine, and another edit deletes a stopped machine that a call has
 /// added. Neither needs an operator.
 pub(crate) fn a_file_replaces_an_added_machine_and_removes_a_stopped_one() {

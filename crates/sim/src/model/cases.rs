@@ -69,6 +69,10 @@ pub const CASES: &[Case] = &[
     },
     Case { bug: Bug::AdditionReleasesHold, play: fleet::a_later_addition_releases_no_held_removal },
     Case {
+        bug: Bug::TrustAbsenceAfterStart,
+        play: fleet::a_file_at_a_start_removes_only_a_machine_that_was_down_before,
+    },
+    Case {
         bug: Bug::TrustBriefAbsence,
         play: fleet::an_old_file_removes_no_added_machine_that_restarts,
     },

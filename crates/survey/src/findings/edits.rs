@@ -147,7 +147,7 @@ fn explain_protected_removal(name: &str, edit: &PendingEdit) -> Option<(String, 
         let machines = join_with_conjunction(&edit.held, "and");
         let why = format!(
             ", but a call has added {machines}, and a file alone does not remove such a machine \
-             once it was seen running"
+             unless it was down before the edit"
         );
         let arguments = edit.held.join(" ");
         return Some((

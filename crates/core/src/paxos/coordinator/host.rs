@@ -65,6 +65,8 @@ pub enum Effect {
     Contact(Box<Contact>),
     /// Pass these machine numbers to [`LocalMemberTable::hold_removals`].
     HoldRemovals(BTreeSet<u64>),
+    /// Pass these machine numbers to [`LocalMemberTable::set_known_down`].
+    SetKnownDown(BTreeSet<u64>),
     /// An operator's request has ended.
     RequestEnded(RequestId, Result<(), RequestFailure>),
     /// A call has ended. Nobody waits for the calls that the coordinator makes by itself.

@@ -4,10 +4,11 @@
 //! machine, for example because somebody has undone an unrelated setting. The removal could not be
 //! undone, because the number of a machine that a call has added is never used again.
 //!
-//! Each machine therefore judges its own edit. If it sees the deleted machine running, it *holds*
-//! the removal, and stores that fact until the edit is applied or withdrawn. The edit then waits
-//! for an operator. If the deleted machine stays absent, the edit applies like any other. Links and
-//! clocks only choose between these two cases; the seal makes the change itself safe.
+//! Each machine therefore judges its own edit. It *holds* the removal if the deleted machine was
+//! running when this machine last knew of it, and stores that fact until the edit is applied or
+//! withdrawn. The edit then waits for an operator. If the deleted machine was seen to go down and
+//! stays absent, the edit applies like any other. Links and clocks only choose between these two
+//! cases; the seal makes the change itself safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,9 +34,17 @@ const REPORTED_MACHINES_MAX: usize = 11;
 /// Remembers which machines have been absent for long enough that a file may remove them.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
-    /// For each machine of the table, by number: from when it counts as down, unless it is seen
-    /// again before.
-    down_from: BTreeMap<u64, Instant>,
+    /// The machines that a call has added, by number.
+    machines: BTreeMap<u64, Presence>,
+}
+
+/// What this process has seen of another machine.
+#[derive(Debug, Clone, Copy)]
+struct Presence {
+    /// Whether this process has ever had a link to the machine.
+    was_linked: bool,
+    /// From when the machine counts as down, unless it shows a sign of life before.
+    down_from: Instant,
 }
 
 /// What a machine says about its own edit of the table of machines.
@@ -61,26 +70,34 @@ pub(super) struct EditReport<'a> {
 }
 
 impl Absences {
-    /// Records which machines of the table show any sign of life.
+    /// Records which machines show any sign of life. Returns the numbers of those that are known to
+    /// be down, which the local member table must store.
     pub(super) fn update(
         &mut self,
         now: Instant,
         table: &LocalMemberTable,
         observed: &Observation,
-    ) {
-        let earlier = std::mem::take(&mut self.down_from);
-        for machine in table.table().entries.iter().map(|entry| &entry.machine) {
-            let is_alive = machine.nodes.iter().any(|node| observed.alive.contains(node));
-            let down_from = earlier.get(&machine.number).copied();
-            let down_from = if is_linked(machine, observed) {
-                now + ABSENCE_MIN
-            } else {
-                let down_from = down_from.unwrap_or(now + ABSENCE_SINCE_START_MIN);
+    ) -> BTreeSet<u64> {
+        let earlier = std::mem::take(&mut self.machines);
+        let mut known_down = BTreeSet::new();
+        let entries = table.table().entries.iter().filter(|entry| entry.id.is_from_call());
+        for machine in entries.map(|entry| &entry.machine) {
+            let unseen = Presence { was_linked: false, down_from: now + ABSENCE_SINCE_START_MIN };
+            let mut presence = earlier.get(&machine.number).copied().unwrap_or(unseen);
+            if is_linked(machine, observed) {
+                presence = Presence { was_linked: true, down_from: now + ABSENCE_MIN };
+            } else if machine.nodes.iter().any(|node| observed.alive.contains(node)) {
                 // Gossip alone only delays the decision, because it reports a death late.
-                if is_alive { down_from.max(now + ABSENCE_MIN) } else { down_from }
-            };
-            self.down_from.insert(machine.number, down_from);
+                presence.down_from = presence.down_from.max(now + ABSENCE_MIN);
+            }
+            let is_still_down =
+                !presence.was_linked && table.known_down().contains(&machine.number);
+            if machine.votes_in(table.epoch()) && (now >= presence.down_from || is_still_down) {
+                known_down.insert(machine.number);
+            }
+            self.machines.insert(machine.number, presence);
         }
+        known_down
     }
 
     /// Returns this machine's stance on `edit`. `reports` are those of the machines that have the
@@ -109,9 +126,19 @@ impl Absences {
                 && (!is_replacement || stays_held)
                 && !planted(Bug::FileEvictsCalledVoter)
         });
-        let is_held = |machine: &Machine| is_linked(machine, observed) || was_held(machine);
+        let presence = |machine: &Machine| self.machines.get(&machine.number);
+        // If the whole cluster restarts with an old file, the deleted machine may come back much
+        // later, or fail to start. So its absence proves nothing unless it was down before.
+        let ran_before_start = |machine: &Machine| {
+            presence(machine).is_none_or(|presence| !presence.was_linked)
+                && !table.known_down().contains(&machine.number)
+                && !planted(Bug::TrustAbsenceAfterStart)
+        };
+        let is_held = |machine: &Machine| {
+            is_linked(machine, observed) || was_held(machine) || ran_before_start(machine)
+        };
         let may_be_running = |machine: &Machine| {
-            self.down_from.get(&machine.number).is_none_or(|down_from| now < *down_from)
+            presence(machine).is_none_or(|presence| now < presence.down_from)
                 && !planted(Bug::TrustBriefAbsence)
         };
         let numbers = |is_wanted: &dyn Fn(&Machine) -> bool| -> BTreeSet<u64> {

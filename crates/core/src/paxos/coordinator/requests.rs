@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::table::TableFollower;
 use super::{CallOutcome, Context, Coordinator};
-use crate::paxos::machines::{CallRefusal, FileEdit, LocalMemberTable, MemberCall};
+use crate::paxos::machines::{CallRefusal, FileEdit, LocalMemberTable, MemberCall, VoidLine};
 use crate::paxos::proposer::{
     Calling, ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members,
 };
@@ -45,6 +45,8 @@ pub enum RequestFailure {
     FileWaitsFor(BTreeSet<NodeId>),
     /// The leader has refused the edit of the table of machines. Nothing has changed.
     TableEditRefused(CallRefusal),
+    /// The leader's file has a line that makes its whole edit void. Nothing has changed.
+    VoidFile(VoidLine),
     /// Another change came first, so the edit of the table of machines was not applied.
     TableEditOvertaken,
     /// This proposer has stopped leading. The change may still take effect.
@@ -226,6 +228,9 @@ impl RunningRequest {
         coordinator: &Coordinator,
         member_table: &LocalMemberTable,
     ) -> Result<Step, RequestFailure> {
+        if let Some(line) = member_table.void_line().filter(|_| member_table.edit().is_empty()) {
+            return Err(RequestFailure::VoidFile(line.clone()));
+        }
         // An operator seldom gives a machine the file that removes it. So the leader may lack a held
         // edit that most machines have, and one of those machines must then apply it.
         let holders = TableFollower::holders_of_foreign_edit(context, &coordinator.observed);

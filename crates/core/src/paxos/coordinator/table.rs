@@ -255,7 +255,10 @@ impl TableFollower {
         observed: &Observation,
         out: &mut Vec<Effect>,
     ) -> String {
-        self.absences.update(now, table, observed);
+        let known_down = self.absences.update(now, table, observed);
+        if known_down != *table.known_down() {
+            out.push(Effect::SetKnownDown(known_down));
+        }
         let stance = self.stance(now, table, table.edit(), observed);
         if !stance.held().is_subset(table.held_removals()) {
             out.push(Effect::HoldRemovals(stance.held().clone()));

@@ -59,6 +59,10 @@ pub struct Notes {
     /// removal waits for an operator. Released binaries ignore this field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     held_removals: BTreeSet<u64>,
+    /// The numbers of the voters that a call has added, and that were down when this machine last
+    /// knew of them. Released binaries ignore this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    known_down: BTreeSet<u64>,
 }
 
 impl LocalMemberTable {
@@ -72,6 +76,7 @@ impl LocalMemberTable {
             edit: FileEdit::new(),
             former: BTreeMap::new(),
             held_removals: BTreeSet::new(),
+            known_down: BTreeSet::new(),
         };
         let mut member_table = Self::stored(epoch, notes)?;
         member_table.update_former_addresses(file);
@@ -142,6 +147,25 @@ impl LocalMemberTable {
     pub fn hold_removals(&mut self, numbers: BTreeSet<u64>) {
         self.notes.held_removals.extend(numbers);
         self.release_obsolete_holds();
+    }
+
+    /// Returns the numbers of the voters that a call has added, and that were down when this
+    /// machine last knew of them. Only these can be removed by a file that is found at a start.
+    #[must_use]
+    pub const fn known_down(&self) -> &BTreeSet<u64> {
+        &self.notes.known_down
+    }
+
+    /// Replaces the numbers that [`LocalMemberTable::known_down`] returns.
+    pub fn set_known_down(&mut self, numbers: BTreeSet<u64>) {
+        self.notes.known_down = numbers;
+    }
+
+    /// Returns whether the local machine runs although its configuration file does not list it. That
+    /// holds if a call has added it and the table still has it, because the file may be older.
+    #[must_use]
+    pub fn needs_no_own_line(&self) -> bool {
+        self.table.numbered(self.own().number).is_some_and(|entry| entry.id.is_from_call())
     }
 
     /// Returns the machines that have been removed although the configuration file still lists
