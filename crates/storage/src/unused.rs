@@ -33,7 +33,9 @@ pub fn clear_if_unused(path: &Path) -> Result<bool, DiskError> {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_empty_folder =
             || fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_none());
-        if name == CATCHING_UP_FILE || name.starts_with(end_marker::NAME_PREFIX) {
+        // A temporary file only reserves space, or probes the disk.
+        let is_temporary = entry.path().extension().is_some_and(|extension| extension == "tmp");
+        if is_temporary || name == CATCHING_UP_FILE || name.starts_with(end_marker::NAME_PREFIX) {
             files.push(entry.path());
         } else if name != segments::DIRECTORY
             && !KEPT_ENTRIES.contains(&name.as_str())
