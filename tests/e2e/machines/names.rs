@@ -149,7 +149,7 @@ fn advice_adds_and_starts_whole_machines() {
     site.start(&["machine1", "machine2", "machine3"]);
     site.wait_for("why", "All is well.");
     for (removed, advice) in [
-        ("machine2", "`paxosd members add machine2` lets it vote"),
+        ("acceptor2 learner2", "`paxosd members add machine2` lets it vote"),
         ("learner2", "`paxosd members add machine2` changes that"),
     ] {
         site.wait_for(&format!("members remove {removed}"), "count: learner1, learner3\n");

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use self::apply::Application;
 use self::change::{build_members_change, expand_machines, warn_if_replacement_is_already_member};
 use self::removal::{
-    Leaving, check_a_voter_remains, check_no_last_copy_is_removed, find_leaving_machines,
-    remove_machines, warn_if_certificates_stay_valid,
+    Leaving, RemovalFailure, check_no_last_copy_is_removed, find_leaving_machines, remove_machines,
+    warn_if_certificates_stay_valid,
 };
 use crate::args::{Format, MembersCommand, MembersOptions};
 use crate::connect::client::client_for_endpoints;
@@ -41,7 +41,7 @@ enum Action<'a> {
     /// Makes the proposer or the machine `to` the leader.
     MoveLeader { to: &'a str },
     /// Removes the machines `names` from the cluster's table of machines.
-    RemoveMachines { names: &'a [String], leaving: Vec<Leaving<'a>> },
+    RemoveMachines { command: &'a MembersCommand, names: &'a [String], leaving: Vec<Leaving<'a>> },
     /// Adds, removes or replaces acceptors and learners in one request. `leaving` names the nodes
     /// or machines that `command` takes out of the cluster.
     ChangeNodes { command: &'a MembersCommand, leaving: &'a [String] },
@@ -56,7 +56,7 @@ impl<'a> Action<'a> {
             MembersCommand::Apply => Self::ApplyFile,
             MembersCommand::Lead { name } => Self::MoveLeader { to: name },
             MembersCommand::Remove { names } => match find_leaving_machines(names, current) {
-                Some(leaving) => Self::RemoveMachines { names, leaving },
+                Some(leaving) => Self::RemoveMachines { command, names, leaving },
                 None => Self::ChangeNodes { command, leaving: names },
             },
             MembersCommand::Replace { old, new: Some(_) } => {
@@ -90,6 +90,14 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
     let post_to_leader = async |path: &str, body: Value| {
         send_to_leader(nodes, &proposers, path, &body, timeout).await
     };
+    let change_nodes = async |command: &MembersCommand, leaving: &[String]| {
+        let commands = expand_machines(command, &machines)?;
+        let next = build_members_change(&commands, &current, nodes, env).await?;
+        warn_if_replacement_is_already_member(command, &current, &next);
+        let response = post_to_leader(MEMBERS_PATH, json!(next)).await?;
+        warn_if_certificates_stay_valid(leaving, &current, &machines);
+        Ok::<_, Failure>(response)
+    };
     let response = match Action::resolve(args.order.as_ref(), &current) {
         Action::Show => {
             get_members_from_leader_if_needed(nodes, &current).await?.unwrap_or(first_response)
@@ -105,25 +113,27 @@ pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Fa
                 display::leader_line(members, &machines)
             });
         }
-        Action::RemoveMachines { names, leaving } => {
+        Action::RemoveMachines { command, names, leaving } => {
             if !force {
                 check_no_last_copy_is_removed(names, &current, nodes, env).await?;
             }
-            check_a_voter_remains(&leaving, &current)?;
-            let staying = remove_machines(nodes, leaving, timeout).await?;
-            get_members(nodes, &staying).await?
+            match remove_machines(nodes, leaving, &current, timeout).await {
+                Ok(staying) => get_members(nodes, &staying).await?,
+                // Without a table, taking the votes is enough to shrink the cluster. That request
+                // also explains better why it fails.
+                Err(RemovalFailure::NothingChanged(_)) if current.machines.is_none() => {
+                    change_nodes(command, names).await?
+                }
+                Err(RemovalFailure::NothingChanged(failure) | RemovalFailure::Partway(failure)) => {
+                    return Err(failure);
+                }
+            }
         }
         Action::ChangeNodes { command, leaving } => {
             if !force {
                 check_no_last_copy_is_removed(leaving, &current, nodes, env).await?;
             }
-            let next =
-                build_members_change(&expand_machines(command, &machines)?, &current, nodes, env)
-                    .await?;
-            warn_if_replacement_is_already_member(command, &current, &next);
-            let response = post_to_leader(MEMBERS_PATH, json!(next)).await?;
-            warn_if_certificates_stay_valid(leaving, &current, &machines);
-            response
+            change_nodes(command, leaving).await?
         }
     };
     if args.order.is_some() || current.machines.is_some() {

@@ -25,6 +25,29 @@ pub(super) struct Leaving<'a> {
     id: MemberId,
 }
 
+/// Why the removal of machines has failed.
+pub(super) enum RemovalFailure {
+    /// All machines are certainly still members.
+    NothingChanged(Failure),
+    /// Some machines have left, or may have left.
+    Partway(Failure),
+}
+
+impl RemovalFailure {
+    /// Classifies `failure`, and adds to it that the machines `removed` have already left.
+    fn new(failure: Failure, removed: &[&str]) -> Self {
+        if removed.is_empty() && failure.exit != Exit::Unknown {
+            return Self::NothingChanged(failure);
+        }
+        if removed.is_empty() {
+            return Self::Partway(failure);
+        }
+        let message = format!("{}\n  already removed: {}", failure.message, removed.join(", "));
+        let hint = "next time, leave out the machines that are removed";
+        Self::Partway(Failure { message, ..failure }.append_hint(hint))
+    }
+}
+
 /// Returns the machines `names`, if a call can remove them all.
 ///
 /// A cluster without a table of machines accepts the certificate of every machine that the files
@@ -46,7 +69,7 @@ pub(super) fn find_leaving_machines<'a>(
 
 /// Fails if every voting machine is among several `leaving` ones. A current leader refuses that
 /// itself. But version 0.4.0 would remove the machines one at a time, and refuse only the last.
-pub(super) fn check_a_voter_remains(
+fn check_a_voter_remains(
     leaving: &[Leaving<'_>],
     current: &MembersResponse,
 ) -> Result<(), Failure> {
@@ -68,8 +91,10 @@ pub(super) fn check_a_voter_remains(
 pub(super) async fn remove_machines(
     nodes: &Nodes,
     mut leaving: Vec<Leaving<'_>>,
+    current: &MembersResponse,
     timeout: Duration,
-) -> Result<Vec<Endpoint>, Failure> {
+) -> Result<Vec<Endpoint>, RemovalFailure> {
+    check_a_voter_remains(&leaving, current).map_err(RemovalFailure::NothingChanged)?;
     let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
     let mut removed = Vec::new();
     loop {
@@ -79,21 +104,12 @@ pub(super) async fn remove_machines(
         }
         let call = MemberCall::RemoveAll(leaving.iter().map(|machine| machine.id).collect());
         let epoch = send_member_call(&nodes.client, &endpoints, call, timeout).await;
-        let epoch = epoch.map_err(|failure| with_progress(failure.into(), &removed))?;
+        let epoch = epoch.map_err(|failure| RemovalFailure::new(failure.into(), &removed))?;
         let table = epoch.table();
         let gone = leaving.extract_if(.., |machine| table.member(machine.id).is_none());
         removed.extend(gone.map(|machine| machine.name));
         proposers.sort_by_key(|node| table.of_node(node.id).is_none());
     }
-}
-
-/// Adds to `failure` that the machines `removed` have already left.
-fn with_progress(failure: Failure, removed: &[&str]) -> Failure {
-    if removed.is_empty() {
-        return failure;
-    }
-    let message = format!("{}\n  already removed: {}", failure.message, removed.join(", "));
-    Failure { message, ..failure }.append_hint("next time, leave out the machines that are removed")
 }
 
 /// Warns that the machines among `names` keep their certificates, after a change that has taken
