@@ -1,5 +1,5 @@
-//! A configuration file that lags behind the table of machines evicts no member, and a removal needs
-//! no new file.
+//! A configuration file that lags behind the table of machines evicts no member, and a removal
+//! needs no new file.
 
 use std::fs;
 use std::path::Path;
@@ -83,7 +83,8 @@ fn the_first_removal_revokes_the_certificate_and_members_add_restores_it() {
     site.wait_for("get proposer1 /members", "first_table");
     site.wait_for("members", "table of machines: none");
     let as_machine3 = "unset PAXOSD_TOKEN_FILE; \
-                       export PAXOSD_CERT_FILE=machine3/machine3.crt PAXOSD_KEY_FILE=machine3/machine3.key";
+                       export PAXOSD_CERT_FILE=machine3/machine3.crt \
+                       PAXOSD_KEY_FILE=machine3/machine3.key";
     let may_write = |site: &Site| site.run_after(as_machine3, "keys put a 1").status.success();
     assert!(may_write(&site));
 

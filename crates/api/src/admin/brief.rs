@@ -18,7 +18,7 @@ use paxosd_node::client::problem::stopping;
 use paxosd_node::learner::{Origin, Wanted};
 use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
-use paxosd_node::proposer::format;
+use paxosd_node::proposer::{file, format};
 use paxosd_node::ring::{Entry, Sample};
 use paxosd_survey::Brief;
 use paxosd_survey::cluster::Value;
@@ -127,7 +127,7 @@ impl AdminService {
         let role_fields = self.brief_with_role_fields().await?;
         let pending_edit = match &self.roles.proposer {
             Some(proposer) => {
-                report::pending_edit(shared, &proposer.coordinator_status(&self.gossip).await?)
+                file::pending_edit(shared, &proposer.coordinator_status(&self.gossip).await?)
             }
             None => None,
         };

@@ -20,7 +20,7 @@ use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip::{Call, GossipHandle};
 use paxosd_node::machines::report;
-use paxosd_node::proposer::ProposerHandle;
+use paxosd_node::proposer::{ProposerHandle, file};
 use paxosd_survey::{MembersResponse, RunningChange, id_in};
 use serde::Deserialize;
 use serde_json::json;
@@ -260,7 +260,7 @@ impl MembersService {
             leader: shared.leader_node().map(|node| shared.name_of(node)),
             is_leader: status.is_leader,
             change,
-            file: report::pending_edit(shared, &pending),
+            file: file::pending_edit(shared, &pending),
             machines: report::table(shared).map(|table| table.machines),
             first_table: first_table.map(|table| report::first_table(shared, table, epoch)),
             has_node_certificates: !shared.config().tls.ca_file.is_empty(),

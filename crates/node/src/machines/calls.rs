@@ -1,5 +1,5 @@
-//! The HTTP side of a call that changes the machines, such as adding a member: its JSON, one attempt
-//! to send it to the leader, and the checks that need the configuration.
+//! The HTTP side of a call that changes the machines, such as adding a member: its JSON, one
+//! attempt to send it to the leader, and the checks that need the configuration.
 
 use std::time::Duration;
 

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use paxosd_core::paxos::coordinator::{CoordinatorStatus, TableEdit};
+use paxosd_core::paxos::coordinator::TableEdit;
 use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::machines::{Entry, Table};
 use paxosd_core::types::{Epoch, Role};
 use paxosd_survey::{MachineStage, PendingEdit, TableMachine, TableReport};
 
 use crate::Shared;
-use crate::proposer::file;
 
 /// Returns the table of machines as this node knows it, or `None` if the cluster has none.
 pub fn table(shared: &Shared) -> Option<TableReport> {
@@ -29,21 +28,15 @@ pub fn first_table(shared: &Shared, table: &Table, epoch: &Epoch) -> Vec<TableMa
     })
 }
 
-/// Returns the change that this proposer's configuration file requests, and that the cluster has
-/// not applied yet.
-pub fn pending_edit(shared: &Shared, status: &CoordinatorStatus) -> Option<PendingEdit> {
-    let of_members = status.file_plan.as_ref().and_then(|plan| file::shown(shared, plan));
-    of_members.or_else(|| describe_table_edit(shared, status.table_edit.as_ref()?))
-}
-
 /// Describes, for the log, that the removal of the machines with these `numbers` is held.
 pub(crate) fn describe_held_removal(shared: &Shared, numbers: &BTreeSet<u64>) -> String {
     let member_table = shared.member_table();
     let names = member_table.map(|table| machine_names(table.table(), numbers)).unwrap_or_default();
     format!(
         "the file no longer lists {}, which a call has added; a file alone removes no such machine \
-         while it runs, so this edit waits for `paxosd members apply` or `paxosd members remove`",
-        names.join(", ")
+         while it runs, so this edit waits for `paxosd members remove {}`",
+        names.join(", "),
+        names.join(" ")
     )
 }
 
@@ -66,7 +59,8 @@ fn describe_machines(
     entries.iter().map(describe).collect()
 }
 
-fn describe_table_edit(shared: &Shared, edit: &TableEdit) -> Option<PendingEdit> {
+/// Describes a pending edit of the table of machines.
+pub(crate) fn describe_table_edit(shared: &Shared, edit: &TableEdit) -> Option<PendingEdit> {
     let member_table = shared.member_table()?;
     let table = member_table.table();
     let unconfirmed_by = edit.unconfirmed_by.iter().map(|proposer| shared.name_of(proposer.node()));

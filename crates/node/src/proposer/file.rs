@@ -1,6 +1,7 @@
 //! Describes, for operators, an edit of the configuration file that adds or removes acceptors or
-//! learners while the cluster has no table of machines.
+//! learners.
 
+use paxosd_core::paxos::coordinator::CoordinatorStatus;
 pub use paxosd_core::paxos::edits::Edits;
 use paxosd_core::paxos::edits::FilePlan;
 use paxosd_core::paxos::proposer::ChangeRefusal;
@@ -10,13 +11,23 @@ use tracing::info;
 
 pub use super::coordinator::start;
 use crate::Shared;
+use crate::machines::report;
 
 /// The event kind for log entries about a member change that the configuration file requests.
 const EVENT_KIND: &str = "file-members";
 
+/// Returns the change that this proposer's configuration file requests, and that the cluster has
+/// not applied yet.
+#[doc(hidden)]
+#[must_use]
+pub fn pending_edit(shared: &Shared, status: &CoordinatorStatus) -> Option<PendingEdit> {
+    let of_members = status.file_plan.as_ref().and_then(|plan| shown(shared, plan));
+    of_members.or_else(|| report::describe_table_edit(shared, status.table_edit.as_ref()?))
+}
+
 /// Describes the member change in `plan`. Returns `None` if there is nothing to show: no member is
 /// added or removed, and no confirmation from another proposer is outstanding.
-pub(crate) fn shown(shared: &Shared, plan: &FilePlan) -> Option<PendingEdit> {
+fn shown(shared: &Shared, plan: &FilePlan) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(shared.epoch.borrow().as_ref()?);
     let is_shown = !added.is_empty() || !removed.is_empty() || !plan.unconfirmed_by.is_empty();
     is_shown.then(|| PendingEdit {

@@ -183,8 +183,8 @@ impl Computer {
         machines
     }
 
-    /// Gives the machine another configuration file. As in the daemon, a file that does not list the
-    /// machine changes none of its settings, and only confirms the edit.
+    /// Gives the machine another configuration file. As in the daemon, a file that does not list
+    /// the machine changes none of its settings, and only confirms the edit.
     pub(super) fn set_file(&mut self, file: &[Machine]) {
         let is_listed = file.iter().any(|machine| machine.number == self.own.number);
         self.listing_without_me = (!is_listed).then(|| listing_of(file));

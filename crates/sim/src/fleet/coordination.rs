@@ -61,8 +61,8 @@ impl Fleet {
         })
     }
 
-    /// Calls the coordinator of the machine `number`, and carries out its effects. Returns `None` if
-    /// the machine is down or stalled.
+    /// Calls the coordinator of the machine `number`, and carries out its effects. Returns `None`
+    /// if the machine is down or stalled.
     pub(super) fn coordinate<T>(
         &mut self,
         number: u64,

@@ -101,7 +101,8 @@ fn an_acceptor_whose_directory_was_replaced_is_not_told_to_put_one_back() {
     let exclude = |nodes, name, exclusion: Exclusion| {
         let reason = format!("this acceptor does not vote: {}", exclusion.reason());
         let state = format!(r#"{{"voting":false,"not_voting_because":"{reason}"}}"#);
-        with(nodes, name, |node| node.result = Ok(report(&state)))
+        let nodes = with(nodes, name, |node| node.result = Ok(report(&state)));
+        with_failed_check(nodes, name, "journal", &reason)
     };
     let advice_of = |nodes: &[QueriedNode], kind: Kind| {
         found(nodes).into_iter().find(|finding| finding.kind == kind.word()).unwrap().advice

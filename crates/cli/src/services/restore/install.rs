@@ -228,12 +228,8 @@ fn stop_node_units() {
 mod tests {
     use super::*;
 
-    const MACHINES: &str = "\
-machines:
-  - {name: a, host: h1, number: 1}
-  - {name: b, host: h2, number: 2}
-  - {name: c, host: h3, number: 3}
-";
+    const MACHINES: &str = "machines: [{name: a, host: h1, number: 1}, \
+                            {name: b, host: h2, number: 2}, {name: c, host: h3, number: 3}]";
 
     #[test]
     fn the_data_of_another_cluster_is_found_in_its_own_data_directory() {
@@ -277,14 +273,20 @@ machines:
         assert!(refusal.message.contains("has already run"), "{refusal}");
     }
 
-    /// Writes a folder for the machine `b` with the id `one`, and plans to install it in `root`.
+    /// Plans to install the folder of the machine `b` in `root`.
     fn plan_for_machine_b(root: &Path) -> Result<Installation, Failure> {
+        let folder = write_folder_of_machine_b(root);
+        Installation::plan(&folder, Some(root.join(CONFIG_FILE).as_path()), &Env::new())
+    }
+
+    /// Writes a folder for the machine `b` with the id `one`, and returns its path.
+    fn write_folder_of_machine_b(root: &Path) -> PathBuf {
         let folder = root.join("b");
         fs::create_dir_all(&folder).unwrap();
         let config = format!("data_dir: {}\n{MACHINES}", root.join("data").display());
         fs::write(folder.join(CONFIG_FILE), config).unwrap();
         let marker = format!("{PREPARATION_LINE_PREFIX}one\n");
         fs::write(folder.join(Config::join_marker_name("b")), marker).unwrap();
-        Installation::plan(&folder, Some(root.join(CONFIG_FILE).as_path()), &Env::new())
+        folder
     }
 }

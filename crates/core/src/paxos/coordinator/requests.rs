@@ -79,7 +79,8 @@ enum Stage {
     Beginning(Request),
     /// The epoch with the number `ending` must end, and the next one must have these `members`.
     AwaitingEpoch { ending: u64, members: Members },
-    /// The `change` names nodes of removed machines, so the leader first lists these machines again.
+    /// The `change` names nodes of removed machines, so the leader first lists these machines
+    /// again.
     Relisting(Box<Relisting>),
     /// The leader applies an edit to the table of machines.
     EditingTable(Box<Calling>),
@@ -231,8 +232,8 @@ impl RunningRequest {
         if let Some(line) = member_table.void_line().filter(|_| member_table.edit().is_empty()) {
             return Err(RequestFailure::VoidFile(line.clone()));
         }
-        // An operator seldom gives a machine the file that removes it. So the leader may lack a held
-        // edit that most machines have, and one of those machines must then apply it.
+        // An operator seldom gives a machine the file that removes it. So the leader may lack a
+        // held edit that most machines have, and one of those machines must then apply it.
         let holders = TableFollower::holders_of_foreign_edit(context, &coordinator.observed);
         if !holders.is_empty() && !planted(Bug::ApplyOnlyOwnEdit) {
             let hands_over =

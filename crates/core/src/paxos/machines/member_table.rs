@@ -161,8 +161,8 @@ impl LocalMemberTable {
         self.notes.known_down = numbers;
     }
 
-    /// Returns whether the local machine runs although its configuration file does not list it. That
-    /// holds if a call has added it and the table still has it, because the file may be older.
+    /// Returns whether the local machine runs although its configuration file does not list it.
+    /// That holds if a call has added it and the table still has it, because the file may be older.
     #[must_use]
     pub fn needs_no_own_line(&self) -> bool {
         self.table.numbered(self.own().number).is_some_and(|entry| entry.id.is_from_call())
