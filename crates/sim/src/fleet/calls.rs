@@ -187,8 +187,9 @@ pub(crate) fn a_refused_removal_of_several_machines_removes_none() {
     fleet.add(None);
     fleet.check();
     let ids = [1, 2, 3, 4].map(|number| fleet.id_of(number)).to_vec();
-    assert_eq!(fleet.call(&MemberCall::RemoveAll(ids)), Err(CallRefusal::LastMember));
+    let result = fleet.call(&MemberCall::RemoveAll(ids));
     assert!(table(&fleet.read()).entries.len() == 4, "a refused call changes nothing");
+    assert_eq!(result, Err(CallRefusal::LastMember));
 }
 
 /// A call removes a machine that the files still list, and a request adds its nodes again.
