@@ -60,7 +60,9 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
     };
     site.wait("it is not ready", || curl("/readyz") == "503 1.1");
     assert_eq!(["/livez", "/keys/hello?consistency=stale"].map(curl), ["200 1.1", "503 1.1"]);
-    assert!(text(&site.run(&format!("why --url {url}"))).contains("has removed machine3"));
+    // With a configuration file, the command would ask the members instead.
+    let why = text(&site.run_after("unset PAXOSD_CONFIG", &format!("why --url {url}")));
+    assert!(why.contains("has removed machine3"), "{why}");
     site.ok("members add machine3");
     site.wait("it serves again", || curl("/readyz") == "200 2");
     site.ok("keys put a 1 --timeout-ms 60000");

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::etcd_flags::shell;
 use super::etcd_restore::{restore, save};
 use super::group::Group;
+use super::logins::must;
 use super::member::Member;
 use super::site::{Site, text};
 use super::slow::in_namespaces;
@@ -152,6 +153,12 @@ fn restored_joining_and_joined_directories_of_the_fifth_release_start() {
     group.members[0].start(&mut group.site, "");
     group.members[1].start_program(&mut group.site, &old, "");
     group.wait_until_healthy();
+    // A new leader keeps the low format of the import, because the old member cannot report its
+    // `format_max`. Adding a member needs a higher format, so the old member must lead.
+    if group.leader() == 0 {
+        let target = json!({ "targetID": group.listed(&group.members[1])["ID"] });
+        must(&group.members[0].serving(&group.site), "maintenance/transfer-leadership", &target);
+    }
     let (joined, _) = group.announce("c", false);
     joined.start_program(&mut group.site, &old, "");
     group.members.push(joined);
