@@ -698,6 +698,8 @@ bugs! {
     RemovedLeaderStays,
     /// A call is repeated at the next leader as if no earlier leader could have carried it out.
     ForgetBegunCall,
+    /// A repeated call is refused while the change that its first attempt began can still finish.
+    RefusePendingCall,
     /// A call that removes several machines removes them in separate changes.
     RemoveOneByOne,
     /// A request to change the members reports success as soon as the change has begun.

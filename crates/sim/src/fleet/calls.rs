@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use paxosd_core::paxos::coordinator::{CallOutcome, Request, RequestFailure};
+use paxosd_core::paxos::coordinator::{CallOutcome, ForwardedCall, Request, RequestFailure};
 use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::paxos::proposer::{ChangeMembers, ChangeRefusal, Members};
 use paxosd_core::types::Epoch;
@@ -178,6 +178,31 @@ pub(crate) fn a_removal_succeeds_although_its_leader_crashes() {
         }
     });
     assert!(fleet.process(1).is_none(), "the leader has crashed in time");
+    assert!(outcome.result.is_ok(), "a call that has taken effect is not refused");
+}
+
+/// The first attempt of a removal begins the change and loses its caller. The call is repeated
+/// while the remaining machines have no quorum, which passes.
+pub(crate) fn a_repeated_call_waits_for_its_first_attempt() {
+    let mut fleet = Fleet::new(1, 3);
+    fleet.move_leader(1);
+    fleet.pass(Duration::from_secs(1));
+    let call = MemberCall::Remove(fleet.id_of(3));
+    let first = fleet.coordinate(1, |coordinator, context, out| {
+        let call = ForwardedCall { call: call.clone(), has_begun: false, timeout: ATTEMPT_TIMEOUT };
+        coordinator.decide_call(context, call, None, out)
+    });
+    fleet.until("the leader begins the change", |fleet| {
+        let now = fleet.now;
+        fleet.computer(1).proposer()?.status(now).change
+    });
+    fleet.coordinate(1, |coordinator, _, _| coordinator.cancel(first.expect("the leader runs")));
+    fleet.crash(2, Some(fleet.now + Duration::from_secs(2)));
+    fleet.pass(Duration::from_millis(300));
+    let leader = fleet.process(1).expect("the leader runs");
+    let outcome = fleet.call_at(leader, call, |_| {});
+    fleet.pass(ATTEMPT_TIMEOUT);
+    assert!(fleet.computer(1).member_table.is_some(), "the first attempt finishes");
     assert!(outcome.result.is_ok(), "a call that has taken effect is not refused");
 }
 

@@ -86,6 +86,7 @@ pub const CASES: &[Case] = &[
     },
     Case { bug: Bug::RemovedLeaderStays, play: fleet::a_leader_that_the_files_remove_hands_over },
     Case { bug: Bug::ForgetBegunCall, play: fleet::a_removal_succeeds_although_its_leader_crashes },
+    Case { bug: Bug::RefusePendingCall, play: fleet::a_repeated_call_waits_for_its_first_attempt },
     Case {
         bug: Bug::RemoveOneByOne,
         play: fleet::a_refused_removal_of_several_machines_removes_none,

@@ -139,6 +139,16 @@ impl Leading {
             FormatSupport::Expected | FormatSupport::Unavailable => return Ok(None),
         }
         let Some(next) = draft_for_call(shared, calling)? else { return Ok(Some(epoch.clone())) };
+        // An earlier attempt of this call may have lost its connection after it began the change.
+        // That change can still finish, so this attempt must wait for it, and not report a refusal.
+        let pending = self.member_change.as_ref().and_then(|change| change.next_machine_table());
+        if let Some(table) = pending.filter(|table| ***table == next.table)
+            && !planted(Bug::RefusePendingCall)
+        {
+            calling.has_begun = true;
+            calling.progress = Some((self.ballot, CallStage::SealingTable(table.clone())));
+            return Ok(None);
+        }
         if next
             .promoted
             .as_ref()
