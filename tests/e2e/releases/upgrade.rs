@@ -261,7 +261,10 @@ fn upgrade_and_go_back(release: &'static str) {
         voting.iter().flat_map(|role| rollout.cluster.names_of(*role)).collect();
     for name in &voting {
         let held = Some(rollout.released_format());
-        assert_eq!(rollout.format_of(name), held, "{name}: the way back is open");
+        // A proposer that has just started reports version 1 until a learner has told it more.
+        let known = || Some(rollout.format_of(name)).filter(|format| *format >= held);
+        let format = rollout.cluster.poll(&format!("{name} knows the format"), known);
+        assert_eq!(format, held, "{name}: the way back is open");
     }
     rollout.replace_all(Version::Released, &mut rng);
     rollout.replace_all(Version::Newest, &mut rng);
