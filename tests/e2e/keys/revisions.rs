@@ -228,10 +228,18 @@ fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgra
         assert_eq!(found.json["revision"], before + 2);
     }
 
-    cluster.terminate("learner1");
-    cluster.programs.remove("learner1");
-    cluster.start_node("learner1");
+    // An old client node holds the format back, so it returns only after the format has risen.
+    let old_program = cluster.programs["client1"].clone();
+    for name in ["learner1", "client1"] {
+        cluster.terminate(name);
+        cluster.programs.remove(name);
+        cluster.start_node(name);
+    }
     cluster.wait_for_format();
+    cluster.terminate("client1");
+    cluster.programs.insert("client1".to_owned(), old_program);
+    cluster.start_node("client1");
+    cluster.wait_healthy("client1");
     let again = import(&cluster, &file, &[]);
     assert!(again.status.success() && !errors(&again).contains("warning"), "{again:?}");
     // The keys were there already, so nothing was written after the jump.
