@@ -121,8 +121,8 @@ impl Observations {
         }
     }
 
-    /// Returns whether the name and id of `known` are still taken. A member keeps them even while
-    /// it is down. Any other node gives them up when it is removed.
+    /// Returns whether the name and id of `known` are still taken. A member keeps its name and id
+    /// even while it is down. Any other node frees its name and id when it is removed.
     fn is_still_taken(&self, known: &NodeIdentity, running: &Config, is_alive: bool) -> bool {
         if self.members.contains(&known.id) {
             return true;

@@ -238,10 +238,11 @@ impl CoordinatorHost {
     }
 
     fn run_round(&mut self, now: Instant, proposer: &mut Proposer) {
-        let status = self.status(now, proposer);
+        let plan =
+            self.drive(now, proposer, |coordinator, context, _| coordinator.file_plan(context));
         let pending_count = match &*self.shared.member_table.borrow() {
             Some(member_table) => report::pending_node_count(member_table),
-            None => file::pending_node_count(status.file_plan.as_ref(), proposer.formed()),
+            None => file::pending_node_count(plan.as_ref(), proposer.formed()),
         };
         self.shared.metrics.members_pending(pending_count);
         self.drive(now, proposer, Coordinator::run_round);

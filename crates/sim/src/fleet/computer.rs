@@ -69,7 +69,7 @@ pub(super) struct Computer {
     pub(super) published: BTreeMap<&'static str, String>,
     /// The results of requests that the operator has not fetched yet.
     pub(super) ended_requests: BTreeMap<RequestId, Result<(), RequestFailure>>,
-    /// The same for calls.
+    /// The outcomes of calls that the operator has not fetched yet.
     pub(super) ended_calls: BTreeMap<RequestId, CallOutcome>,
     pub(super) cut_until: Instant,
     /// The epoch of its acceptor's last reply.

@@ -226,11 +226,17 @@ impl Coordinator {
     #[must_use]
     pub fn status(&self, context: &Context<'_>) -> CoordinatorStatus {
         CoordinatorStatus {
-            file_plan: self.file_members.plan(context, &self.observed),
+            file_plan: self.file_plan(context),
             table_edit: self.table.pending_edit(context, &self.observed),
             first_table: self.table.usable_first_table(context, &self.observed),
             edits: self.edits().clone(),
         }
+    }
+
+    /// Returns the pending edit of the members, while the cluster has no table of machines.
+    #[must_use]
+    pub fn file_plan(&self, context: &Context<'_>) -> Option<FilePlan> {
+        self.file_members.plan(context, &self.observed)
     }
 
     /// Returns the edits of the configuration file that this proposer has seen.

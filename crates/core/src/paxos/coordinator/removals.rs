@@ -24,8 +24,8 @@ use crate::types::planted::{Bug, planted};
 /// less time.
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 
-/// The same for a machine that this process has never seen. The whole cluster may be starting, one
-/// machine after the other.
+/// How long a machine must be absent if this process has never had a link to it. This is longer
+/// than [`ABSENCE_MIN`], because the whole cluster may be starting, one machine after the other.
 const ABSENCE_SINCE_START_MIN: Duration = Duration::from_secs(20);
 
 /// A report names at most this many held machines, so that it fits into one gossip value.

@@ -140,9 +140,7 @@ impl TableFollower {
             let edit = TableEdit { lines, held, is_of_others: true, ..TableEdit::default() };
             return (!edit.lines.is_empty()).then_some(edit);
         }
-        let edits: Reports<'_> =
-            edit_reports(observed).map(|(node, report)| (node, report.edit)).collect();
-        let unconfirmed_by = table.unconfirmed_by(table.edit(), &edits);
+        let unconfirmed_by = table.unconfirmed_by(table.edit(), &reported_edits(observed));
         let mut edit = TableEdit {
             lines: table.edit().clone(),
             unconfirmed_by: unconfirmed_by.into_iter().map(Machine::proposer).collect(),
@@ -179,7 +177,8 @@ impl TableFollower {
         first_table(epoch, (file, self.id_groups.clone()), &observed.published(MACHINES_KEY))
     }
 
-    /// The same, but only if the leader would accept that table now.
+    /// Returns the first table of machines, if the leader would accept it now: the format version
+    /// must allow a table, and the table must list all members.
     pub(super) fn usable_first_table(
         &self,
         context: &Context<'_>,
@@ -309,14 +308,18 @@ fn edit_reports(observed: &Observation) -> impl Iterator<Item = (NodeId, EditRep
     reports.map(|(node, report)| (node, EditReport::parse(report)))
 }
 
+/// Returns the edit that each proposer has published, whether it confirms or holds that edit.
+fn reported_edits(observed: &Observation) -> Reports<'_> {
+    edit_reports(observed).map(|(node, report)| (node, report.edit)).collect()
+}
+
 /// Returns the reports of the machines that hold an edit of the current epoch, if most voting
 /// machines have that edit.
 fn foreign_held_edit<'o>(
     table: &LocalMemberTable,
     observed: &'o Observation,
 ) -> BTreeMap<NodeId, EditReport<'o>> {
-    let edits: Reports<'_> =
-        edit_reports(observed).map(|(node, report)| (node, report.edit)).collect();
+    let edits = reported_edits(observed);
     let is_held_by_majority = |report: &EditReport<'_>| {
         !report.stance.held().is_empty() && table.is_reported_by_majority(report.edit, &edits)
     };
