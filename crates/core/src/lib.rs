@@ -11,6 +11,7 @@
 //! - [`paxos`]: the protocol: proposers, acceptors, learners, gateways and the journal.
 //! - [`backup`]: backups and archives, and how a new cluster starts from them.
 //! - [`gossip`]: which nodes exist, and which one seems to lead. Safety never depends on gossip.
+//! - `rollout`: when a pod on Kubernetes may start, restart or stop.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod backup;
@@ -18,5 +19,7 @@ pub mod gossip;
 pub mod kv;
 pub mod paxos;
 pub mod reads;
+#[doc(hidden)]
+pub mod rollout;
 pub mod types;
 pub mod watch;

@@ -794,4 +794,40 @@ bugs! {
     /// An archiver does not report that a backup chain has ended if the storage bucket fails at the
     /// same time.
     HideChainEnd,
+    /// A rollout restarts a node although a node that needs no restart is away.
+    RestartBesideAwayNode,
+    /// A rollout counts a ready pod as back, although the leader does not reach it.
+    TrustReadyPod,
+    /// A rollout restarts an acceptor that is not ready but votes, while another node is away.
+    RestartUnreadyVoter,
+    /// A rollout goes on although a restarted node lacks its link to a proposer.
+    RestartWithoutLinks,
+    /// A rollout restarts nodes while the members change.
+    RestartDuringChange,
+    /// A rollout restarts nodes of a working cluster while it sees no leader.
+    RestartWithoutLeader,
+    /// The controller restarts an acceptor whose vote the quorum needs.
+    RestartNeededVoter,
+    /// A rollout stops a removed node that is still a member.
+    StopMember,
+    /// A rollout does not wait until the running nodes have the file.
+    IgnoreLateFile,
+    /// A rollout stops a removed node as soon as the leader has confirmed the members once.
+    StopAfterOneConfirmation,
+    /// A rollout stops the last working node of a role before its successor works.
+    StopBeforeSuccessor,
+    /// The controller restarts or deletes a Deployment that a person has made.
+    TouchHandMadeNode,
+    /// The controller creates a Deployment again that a person has deleted.
+    RecreateDeletedNode,
+    /// The controller creates a node with a name or an id that has had a volume.
+    ReuseVolume,
+    /// The controller replaces the accepted copy with a file that no node has accepted.
+    AcceptUnusableFile,
+    /// The controller acts although the proposers run another image.
+    ActWithOtherImage,
+    /// The controller acts while all nodes are scaled to zero.
+    ActWhileScaledDown,
+    /// An operator takes the Lease while another operator holds and renews it.
+    TakeHeldLease,
 }

@@ -20,6 +20,7 @@ const FLOORS: Floors = &[
     ("paxos", &["types", "kv", "watch"]),
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
+    ("rollout", &["types"]),
 ];
 
 /// The crates that may name only some floors of the core.
@@ -29,6 +30,7 @@ const CORE_USERS: Floors = &[
     ("etcd", &["types", "kv", "watch", "paxos", "backup"]),
     ("http", &["types", "kv", "paxos", "gossip"]),
     ("survey", &["types", "kv"]),
+    ("kubernetes", &["types", "rollout"]),
 ];
 
 /// The floors of the crate `compare`.
