@@ -4,7 +4,9 @@
 #   docker-compose -f compose.three.yaml up -d      (or: docker compose -f compose.three.yaml up -d)
 #
 # compose.yaml has one container for each of ten nodes. Use one of the two: they have the same ports.
-# Set PAXOSD_CONFIG=config/three.yaml, so that the verbs of paxosd find all nodes.
+# Only the containers know the names machine1 to machine3, so run paxosd in a container:
+#
+#   docker-compose -f compose.three.yaml exec machine1 paxosd status
 
 x-machine: &machine
   image: ${PAXOS_IMAGE:-paxos-node:latest}

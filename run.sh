@@ -255,7 +255,7 @@ up_k8s() {
 is_hopeless() {
     local name may_vote=0 may_lead=0
     for name in "${nodes[@]}"; do
-        is_scaled_down "$name" || case ${role_of[$name]} in
+        is_scaled_down "$(place_of "$name")" || case ${role_of[$name]} in
             acceptor) ((may_vote += 1)) ;;
             proposer) ((may_lead += 1)) ;;
         esac
@@ -265,9 +265,10 @@ is_hopeless() {
 
 # are_expected_well: every node is healthy whose pod is ready and was not stopped on purpose.
 are_expected_well() {
-    local name
+    local name place
     for name in "${nodes[@]}"; do
-        [[ ${well_of[$name]} == true || -z ${wanted_of[$name]:-} ]] || ! is_ready "$name" ||
+        place=$(place_of "$name")
+        [[ ${well_of[$name]} == true || -z ${wanted_of[$place]:-} ]] || ! is_ready "$place" ||
             return 1
     done
 }

@@ -11,7 +11,7 @@ declare -A index_of=() in_flight_of=() well_of=() name_of=()
 # survey: asks the cluster, and sets the variables above, `leader`, `quorum_need`, `quorum_have` and
 # `missing`. Fails if no node can be asked.
 survey() {
-    local code=0
+    local code=0 name
     local -a fields
     anywhere status -o lines || code=$?
     ((code != unknown_option)) || status_of_older
@@ -26,6 +26,9 @@ survey() {
             node) add_node "${fields[@]:1}" ;;
         esac
     done <<<"$answer"
+    for name in "${nodes[@]}"; do
+        locate_node "$name" "${api_of[$name]}"
+    done
     ((${#nodes[@]} > 0))
 }
 

@@ -9,6 +9,8 @@ inside=/usr/local/bin/paxosd
 target=
 # How the URLs of the nodes begin. A survey finds out.
 scheme=http
+# For each node, the Compose service or the Deployment in which it runs. A survey finds out.
+declare -A runs_in=()
 
 # How long a node may take to answer. A connection to a node that vanished would hang for ever.
 patience_s=30
@@ -29,7 +31,7 @@ choose_target() {
 # choose_project: keeps to one project of Compose, because others have services of the same names.
 choose_project() {
     local project
-    read -r _ _ project < <(containers) || true
+    read -r _ _ project _ < <(containers) || true
     COMPOSE_PROJECT_NAME=${COMPOSE_PROJECT_NAME:-$project}
 }
 
@@ -83,11 +85,13 @@ knows() {
     [[ $'\n'$kinds$'\n' == *$'\n'"$1"$'\n'* ]]
 }
 
-# containers: the running containers of paxosd on Compose, one per line: service, id and project.
-# They are found by a label, because the image may have any name.
+# containers: the running containers of paxosd on Compose, one per line: service, id, project, and
+# the Compose files with commas between them. They are found by a label, because the image may have
+# any name.
 containers() {
     local format='{{.Label "com.docker.compose.service"}} {{.ID}}'
     format+=' {{.Label "com.docker.compose.project"}}'
+    format+=' {{.Label "com.docker.compose.project.config_files"}}'
     local filter=(--filter label=com.docker.compose.service)
     filter+=(--filter label=org.opencontainers.image.title=paxosd)
     [[ -z ${COMPOSE_PROJECT_NAME:-} ]] ||
@@ -95,10 +99,33 @@ containers() {
     docker ps "${filter[@]}" --format "$format" 2>/dev/null
 }
 
+# locate_node NODE URL: records where a node runs, given its URL as the container `gate` sees it. If that
+# container is named after a node, each node has a container of its own name. Otherwise the
+# containers are machines with several nodes, and the host in the URL names the machine. A loopback
+# address means the container `gate` itself.
+locate_node() {
+    local host=${2#*://}
+    host=${host%:*}
+    if [[ $target == local ]] || is_among "$gate" "${nodes[@]}"; then
+        runs_in[$1]=$1
+        return
+    fi
+    case $host in
+        127.* | localhost | '[::1]') runs_in[$1]=$gate ;;
+        [a-zA-Z]*) runs_in[$1]=${host%%.*} ;;
+        *) runs_in[$1]=$1 ;;
+    esac
+}
+
+# place_of NAME: the Compose service or the Deployment of a node. Any other name is one already.
+place_of() { printf '%s' "${runs_in[$1]:-$1}"; }
+
+# container_of NAME: the id of the container of a node or service; nothing if it does not run.
 container_of() {
-    local service id
+    local service id place
+    place=$(place_of "$1")
     while read -r service id _; do
-        [[ $service != "$1" ]] || printf '%s' "$id"
+        [[ $service != "$place" ]] || printf '%s' "$id"
     done < <(containers)
 }
 
@@ -110,8 +137,8 @@ at() {
         local) at_local "$@" ;;
         k8s)
             timeout --foreground "$patience_s" \
-                kubectl exec -i -n "$namespace" --pod-running-timeout=2s "deploy/$node" -- \
-                "$inside" "$@"
+                kubectl exec -i -n "$namespace" --pod-running-timeout=2s \
+                "deploy/$(place_of "$node")" -- "$inside" "$@"
             ;;
         compose)
             container=$(container_of "$node")
@@ -191,17 +218,25 @@ with_errors_file() {
 advice() {
     case $target in
         local) say hint_start "./run.sh start $1" ;;
-        k8s) pod_advice "$1" ;;
-        compose) say hint_start "$(compose_command) up -d $1" ;;
+        k8s) pod_advice "$(place_of "$1")" ;;
+        compose) say hint_start "$(compose_command) up -d $(place_of "$1")" ;;
     esac
 }
 
+# compose_command: the command that manages the running containers, with the files that made them.
 compose_command() {
+    local files
     if docker compose version >/dev/null 2>&1; then
         printf 'docker compose'
     else
         printf 'docker-compose'
     fi
+    read -r _ _ _ files < <(containers) || true
+    # Compose finds compose.yaml by itself.
+    [[ -n $files && ($files == *,* || ${files##*/} != compose.yaml) ]] || return 0
+    local -a names
+    IFS=, read -ra names <<<"$files"
+    printf ' -f %q' "${names[@]#"$PWD"/}"
 }
 
 # urls: the URLs of the nodes, as they can be reached from here. Each line has a name and a URL.
@@ -232,13 +267,24 @@ compose_urls() {
     local service id inside_port where
     while read -r service id _; do
         while read -r inside_port _ where; do
-            if [[ $inside_port == 8000/* ]]; then
-                printf '%s http://%s/health\n' "$service" "$where"
-            else
-                printf '%s %s://%s\n' "$service" "$scheme" "$where"
-            fi
+            published_url "$service" "${inside_port%/*}" "$where"
         done < <(docker port "$id" 2>/dev/null)
-    done < <(containers | sort)
+    done < <(containers) | sort -s -k 1,1
+}
+
+# published_url SERVICE PORT ADDRESS: a line of `urls` for a port that is published at ADDRESS. The
+# line names the node that listens on the port, or else the service.
+published_url() {
+    local name owner=$1
+    for name in "${nodes[@]}"; do
+        [[ ${runs_in[$name]} == "$1" ]] || continue
+        if [[ ${monitor_of[$name]} == *":$2" ]]; then
+            printf '%s http://%s/health\n' "$name" "$3"
+            return
+        fi
+        [[ ${api_of[$name]} != *":$2" ]] || owner=$name
+    done
+    printf '%s %s://%s\n' "$owner" "$scheme" "$3"
 }
 
 k8s_urls() {
@@ -286,7 +332,7 @@ is_local_node() {
     [[ ${api_of[$1]#*://} == "$address" ]] && local_runs
 }
 
-# node_log NODE N: the last N lines of its log.
+# node_log NODE N: the last N lines of its log. The nodes of a machine share one log.
 node_log() {
     local container
     case $target in
@@ -299,7 +345,8 @@ node_log() {
             ;;
         k8s)
             timeout --foreground "$patience_s" \
-                kubectl logs -n "$namespace" "deploy/$1" --tail="$2" --request-timeout=5s
+                kubectl logs -n "$namespace" "deploy/$(place_of "$1")" --tail="$2" \
+                --request-timeout=5s
             ;;
         compose)
             container=$(container_of "$1")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
-# Tests paxos-client.sh and monitor.sh with ten containers of compose.yaml, in a real terminal. Needs
-# Docker and Compose. PAXOS_IMAGE names the image. Without it, the tests build one from the paxosd
-# under test and the libraries that it needs.
+# Tests paxos-client.sh and monitor.sh with the containers of compose.yaml and compose.three.yaml.
+# Needs Docker and Compose. PAXOS_IMAGE names the image. Without it, the tests build one from the
+# paxosd under test and the libraries that it needs.
 
 load common
 
@@ -28,7 +28,10 @@ teardown_file() {
     [[ ${PAXOS_IMAGE:-} != "$COMPOSE_PROJECT_NAME:test" ]] || docker rmi "$PAXOS_IMAGE"
 }
 
-teardown() { close_terminal; }
+teardown() {
+    close_terminal
+    [[ $COMPOSE_PROJECT_NAME != *three ]] || three down --volumes 3>&-
+}
 
 compose() {
     # shellcheck disable=SC2086 # The command may be of two words.
@@ -100,4 +103,37 @@ newest() { "$ROOT/paxos-client.sh" -c client2 read --limit 1 | cut -f2-; }
     sees '^leader: .*10 of 10 nodes healthy'
     keys q
     sees 'ended with 0'
+}
+
+# three ARGUMENT...: Compose with compose.three.yaml, in the current directory.
+three() { $COMPOSE -f compose.three.yaml "$@"; }
+
+machines_well() { "$ROOT/paxos-client.sh" status | grep -q '^leader.*12 of 12 nodes healthy'; }
+
+@test "the manual's commands and the scripts work with compose.three.yaml" {
+    local command advice
+    export COMPOSE_PROJECT_NAME=${COMPOSE_PROJECT_NAME}three
+    cd "$BATS_TEST_TMPDIR"
+    cp -r "$ROOT/config" .
+    # Docker chooses the ports of this machine.
+    sed -E 's/127.0.0.1:[0-9]+:/127.0.0.1::/' "$ROOT/compose.three.yaml" >compose.three.yaml
+    three up -d 3>&-
+    until_true 120 machines_well
+    command=$(grep -A 1 'compose.three.yaml up -d$' "$ROOT/docs/operate/docker.md" | tail -n 1)
+    command=${command/#docker compose/$COMPOSE}
+    [[ $(bash -c "${command/ exec / exec -T }") == *'12 of 12 nodes healthy'* ]]
+    "$ROOT/paxos-client.sh" -c client3 write 'through a machine'
+    [ "$(newest)" = '"through a machine"' ]
+    run "$ROOT/monitor.sh" -n -l -v -k
+    [[ $output == *learner3*state_hash=*'  | '* && $output != *'is not running'* ]]
+    # With Docker, but without a browser.
+    ln -s "$(command -v docker)" .
+    PATH=$BARE_PATH:$PWD run "$ROOT/paxos-client.sh" open
+    [ "$(grep -cE '^  [a-z]+[123] +http://127.0.0.1:[0-9]+/health$' <<<"$output")" -eq 12 ]
+    three kill machine1 machine2
+    # shellcheck disable=SC2016 # eval expands it.
+    until_true 60 eval '"$ROOT/paxos-client.sh" status | grep "start it: .*machine1$" >advice'
+    advice=$(sed -n '1s/.*start it: //p' advice)
+    bash -c "$advice" 3>&-
+    until_true 120 "$ROOT/paxos-client.sh" -c client1 write 'after the advice'
 }

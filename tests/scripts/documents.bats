@@ -44,7 +44,6 @@ ELSEWHERE=(
     'tar -xzf paxosd-*' 'tests/package/run.sh'
     'cd paxosd-*' 'the same'
     'docker *' 'tests/containers builds the image, and starts and stops compose.yaml'
-    'PAXOSD_CONFIG=config/three.yaml paxosd status' 'the same with compose.three.yaml'
     './paxos-client.sh --target compose *' 'containers.bats'
     './setup-kubernetes-wsl.sh' 'setup.bats'
     'curl */requests/*' 'the name of a write in another cluster; tests/e2e/http_api/routes.rs asks for its own'
