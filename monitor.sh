@@ -10,6 +10,8 @@ source "$root/scripts/lib/common.sh"
 source "$root/scripts/lib/target.sh"
 # shellcheck source=scripts/lib/survey.sh
 source "$root/scripts/lib/survey.sh"
+# shellcheck source=scripts/lib/controller.sh
+source "$root/scripts/lib/controller.sh"
 
 interval=3
 follow=yes
@@ -72,6 +74,7 @@ look() {
     asked_at=$(TZ=UTC printf '%(%F %T)T' -1)
     problem='' mistakes=''
     events_of=()
+    look_at_controller
     if ! survey; then
         problem=$(text nobody_answers "$(text "target_$target")" "$(last_error)")
         return
@@ -79,6 +82,7 @@ look() {
     local name line
     # paxosd warns if the nodes refuse their file. The mistakes follow, up to its next message.
     mistakes=$(awk '/^(paxosd: |command terminated)/ { is_it = /^paxosd: warning/; next } is_it' "$errors")
+    mistakes=$(unreported_mistakes "$mistakes")
     anywhere logs --limit "$events_max" || true
     while read -r name _ line; do
         # Newest first.
@@ -106,7 +110,7 @@ put_all() {
 }
 
 header() {
-    local title
+    local title line
     title=$(text monitor_title "$(text "target_$target")")
     put "$bold$title$plain  $dim$asked_at UTC${follow:+  $(text every "$interval")}$plain"
     if [[ -n $problem ]]; then
@@ -115,6 +119,12 @@ header() {
         put "$(headline)"
         [[ -z $mistakes ]] || put_all "$yellow" "$(text file_refused "$(safe "${mistakes//$'\n'/; }")")"
     fi
+    while IFS= read -r line; do
+        case $line in
+            '  '*) put_all "$(controller_tone)" "${line#  }" ;;
+            *) put "$(controller_tone)$line$plain" ;;
+        esac
+    done < <(controller_lines)
 }
 
 # captions ROLE: sets `first` and `second` to the names of its two numbers.

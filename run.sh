@@ -32,6 +32,8 @@ source "$root/scripts/lib/target.sh"
 source "$root/scripts/lib/survey.sh"
 # shellcheck source=scripts/lib/pods.sh
 source "$root/scripts/lib/pods.sh"
+# shellcheck source=scripts/lib/controller.sh
+source "$root/scripts/lib/controller.sh"
 
 bin=${PAXOSD_BIN:-$(newest_build)}
 config=$data/cluster.dev.yaml
@@ -235,6 +237,7 @@ up_k8s() {
     wait_for_pods "$timeout_s" || code=$?
     ((code == 0)) || pods_trouble
     if ((${#deployments[@]} > 0)) && none_wanted; then
+        show_controller
         fail 3 all_scaled_down "$namespace"
     fi
     # There can be a leader before all pods are ready.
@@ -246,6 +249,7 @@ up_k8s() {
         health_table
         printf '\n'
     fi
+    show_controller
     show_urls
     say k8s_next "$namespace"
     return "$code"

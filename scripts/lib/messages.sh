@@ -612,6 +612,16 @@ message file_refused 'The nodes keep their last good configuration: %s' \
     'Os nós mantêm a última configuração válida: %s'
 message monitor_keys 'q or Ctrl-C quits, r refreshes now' 'q ou Ctrl-C sai, r atualiza agora'
 
+# The controller's report, in monitor.sh and run.sh.
+message controller_title 'controller: %s' 'controlador: %s'
+message controller_applied 'applied' 'aplicado'
+message controller_in_progress 'in progress' 'em andamento'
+message controller_waiting 'waiting' 'aguardando'
+message controller_rejected 'rejected' 'rejeitado'
+message controller_stale 'The controller has not updated this report for more than three minutes, or the clock of this computer is wrong.' \
+    'O controlador não atualiza este relatório há mais de três minutos, ou o relógio deste computador está errado.'
+message controller_more 'more: %s' 'mais detalhes: %s'
+
 # What --help prints.
 message help_run 'Usage: ./run.sh [OPTION]... [COMMAND]
 

@@ -18,6 +18,7 @@ table() {
 
 @test "no message is missing and none is without use" {
     cat "$ROOT"/*.sh "$ROOT"/scripts/lib/{common,target,survey,pods,overlay,image,plan,edit}.sh \
+        "$ROOT"/scripts/lib/controller.sh \
         "$ROOT"/scripts/lib/{recall,manifests,volumes,refusals,apply,turns}.sh |
         grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
