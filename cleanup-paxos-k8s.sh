@@ -60,6 +60,7 @@ only_data=$all_data${emptied[0]+yes}
 [[ -z $yes || $minikube != ask ]] || minikube=keep
 
 need kubectl no_kubectl
+with_errors_file
 if [[ -n $overlay ]]; then
     find_overlay "$overlay"
     render_overlay
@@ -80,9 +81,38 @@ refuse_shared_namespace() {
     [[ -z $others ]] || fail 4 shared_namespace "$namespace" "${others//$'\n'/, }"
 }
 
+# is_visible KIND NAME: the object exists, and the user may read it.
+is_visible() {
+    local found
+    found=$(kubectl get "$1" "$2" -n "$namespace" --ignore-not-found --request-timeout=10s -o name \
+        2>"$errors") || grep -q Forbidden "$errors" || fail 3 kubernetes_silent "$(last_error)"
+    [[ -n $found ]]
+}
+
+# The pod may outlive the StatefulSet, and a user may be allowed to read only pods.
+has_controller() { is_visible statefulset paxos-controller || is_visible pod paxos-controller-0; }
+
+# remove_controller: comes before any other change, because a running controller would react to it.
+remove_controller() {
+    local object was_there=
+    if has_controller; then
+        was_there=yes
+        { delete statefulset paxos-controller --cascade=foreground && delete pod paxos-controller-0; } \
+            2>"$errors" || fail 1 controller_not_removed "$(last_error)"
+    fi
+    # These do nothing without the pod. Kubernetes refuses a user who lacks the permission even if
+    # the object does not exist, so a failure does not stop the cleanup.
+    for object in configmap/paxos-controller lease/paxos-rollout \
+        {serviceaccount,role,rolebinding}/paxos-controller; do
+        delete "$object" 2>"$errors" || [[ -z $was_there ]] ||
+            warn controller_object_left "$object" "$(last_error)"
+    done
+}
+
 remove_all_but_volumes() {
     local kind role
     say removing "$namespace"
+    remove_controller
     # A later deployment on the same data must know what these pods demanded of their callers.
     if [[ -n $(of_nodes '{.metadata.name}') ]]; then
         kubectl get deployments -n "$namespace" -l role --request-timeout=10s -o json |
@@ -123,7 +153,7 @@ may_delete() {
     [[ -z $keep_data ]] && { [[ -n $yes ]] || yes_or_no ask_volumes; }
 }
 
-# The ConfigMap stays with the volumes, because it says how they were deployed.
+# The ConfigMaps stay with the volumes, because they say how the volumes were deployed.
 remove_volumes() {
     find_claims
     if ((${#claims[@]} > 0)); then
@@ -133,16 +163,29 @@ remove_volumes() {
         fi
         delete_volumes "${claims[@]}"
     fi
-    delete configmaps paxos-config
+    delete configmaps paxos-config paxos-accepted
     kubectl delete namespace "$namespace" --ignore-not-found --timeout=120s
     if [[ -n $is_data_left ]]; then say rest_gone; else say all_gone; fi
+}
+
+# needed_nodes: the names of the deployed nodes that were not removed from the cluster. Only
+# paxos-accepted knows the controller's changes; earlier releases kept only the annotation.
+needed_nodes() {
+    local listing
+    listing=$(kubectl get configmap paxos-accepted -n "$namespace" --ignore-not-found \
+        --request-timeout=10s -o 'jsonpath={.data.nodes}' 2>"$errors") || return 1
+    if [[ -n $listing ]]; then
+        awk 'NF && $4 != "removed" { printf "%s ", $1 }' <<<"$listing"
+    else
+        note_of paxosd-nodes
+    fi
 }
 
 # refuse_last_copies: the nodes that stay must have all writes.
 refuse_last_copies() {
     local role name names all left is_hit unhealthy target=k8s
     # A node without a Deployment was removed, or the cleanup has kept its data.
-    names=$(note_of paxosd-nodes)
+    names=$(needed_nodes) || fail 3 kubernetes_silent "$(last_error)"
     for name in "${emptied[@]}"; do
         if ! is_there "$name" && has_claim "$name" &&
             { is_among "$name" "$names" || [[ -z $names${deployments[*]} ]]; }; then
@@ -169,10 +212,19 @@ refuse_last_copies() {
     done
 }
 
+# forget_deleted_data: the claims are gone already, but a restore must not meet the controller or
+# the record of the old cluster either.
+forget_deleted_data() {
+    has_controller || is_visible configmap paxos-accepted || return 0
+    say in_cluster "$namespace" "$(context)"
+    [[ -n $yes ]] || yes_or_no ask_controller || fail 1 nothing_removed
+    remove_controller
+    delete configmaps paxos-accepted
+}
+
 # remove_data: stops the nodes, and leaves their Deployments.
 remove_data() {
     local name pods=role
-    with_errors_file
     look_at_pods || fail 3 kubernetes_silent "$(last_error)"
     refuse_shared_namespace
     find_claims -l role
@@ -185,10 +237,15 @@ remove_data() {
         refuse_last_copies
         claims=("${emptied[@]/%/-data}") pods="app in ($(joined "${emptied[@]}"))"
     fi
-    ((${#claims[@]} > 0)) || { say no_volumes "$namespace" && return; }
+    if ((${#claims[@]} == 0)); then
+        say no_volumes "$namespace"
+        forget_deleted_data
+        return
+    fi
     say in_cluster "$namespace" "$(context)"
     may_delete "$([[ -n $all_data ]] && echo volumes_are_data || echo volumes_of_nodes)" ||
         fail 1 nothing_removed
+    [[ -z $all_data ]] || remove_controller
     for name in $(kubectl get deployments -n "$namespace" -l role --request-timeout=10s -o name); do
         if [[ -n $all_data ]] || is_among "${name#*/}" "${emptied[@]}"; then
             kubectl scale -n "$namespace" "$name" --replicas=0
@@ -196,6 +253,7 @@ remove_data() {
     done
     delete pods -l "$pods" >/dev/null
     delete_volumes "${claims[@]}"
+    [[ -z $all_data ]] || delete configmaps paxos-accepted
     [[ -z $would_data_return ]] || exit 1
     say data_gone
 }

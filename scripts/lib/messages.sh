@@ -480,8 +480,13 @@ message no_volumes 'no node in the namespace %s has a volume' \
     'nenhum nó no namespace %s tem um volume'
 message last_copies 'nothing was deleted: too few other nodes are healthy to replace the data of %s. Repair them first. For a restore, use --data.' \
     'nada foi apagado: há poucos outros nós saudáveis para repor os dados de %s. Repare-os primeiro. Para uma restauração, use --data.'
-message data_gone 'The claims are deleted. ./deploy-paxos-k8s.sh starts the nodes of the file again, with new volumes where they lack one.' \
-    'Os claims foram apagados. ./deploy-paxos-k8s.sh inicia de novo os nós do arquivo, com volumes novos onde faltam.'
+message data_gone 'The claims are deleted. ./deploy-paxos-k8s.sh starts the nodes of the file again, with new volumes where they lack one. If you have edited the ConfigMap, first make the same edit in config/cluster.yaml.' \
+    'Os claims foram apagados. ./deploy-paxos-k8s.sh inicia de novo os nós do arquivo, com volumes novos onde faltam. Se você editou o ConfigMap, faça antes a mesma edição em config/cluster.yaml.'
+message ask_controller 'Remove the controller and its record of the deleted volumes?' \
+    'Remover o controlador e o registro dele sobre os volumes apagados?'
+message controller_not_removed 'the controller could not be removed, so the nodes and their data were left as they are: %s' \
+    'não foi possível remover o controlador, então os nós e os dados ficaram como estão: %s'
+message controller_object_left 'warning: %s was not deleted: %s' 'aviso: %s não foi apagado: %s'
 message data_left 'These volumes still hold data. Delete it in your storage, and then each volume with "kubectl delete pv NAME":' \
     'Estes volumes ainda contêm dados. Apague-os no seu armazenamento, e depois cada volume com "kubectl delete pv NOME":'
 message data_would_return 'warning: Minikube gives this data to the next claims of these names. Delete the directories in "minikube ssh", or run "minikube delete".' \
@@ -772,9 +777,10 @@ volumes, which hold the data, and then whether to stop or delete Minikube.
 
   -y, --yes           do not ask: remove everything, the volumes too; leave
                       Minikube as it is
-  --keep-data         keep the volumes, the ConfigMap and their namespace
-  --data              only stop all nodes and delete their data, for a restore
-  --data-of NAME      the same for one node; may be given again
+  --keep-data         keep the volumes, the ConfigMaps and their namespace
+  --data              only remove the controller, stop all nodes and delete
+                      their data, for a restore
+  --data-of NAME      only stop one node and delete its data; may be given again
   --overlay NAME      use the namespace of this overlay; default
                       PAXOS_NAMESPACE, else paxos
   --minikube WHAT     keep, stop or delete Minikube without asking
@@ -789,9 +795,10 @@ os volumes, que contêm os dados, e depois se deve parar ou excluir o Minikube.
 
   -y, --yes           não pergunta: remove tudo, os volumes também; deixa o
                       Minikube como está
-  --keep-data         mantém os volumes, o ConfigMap e o namespace deles
-  --data              só para todos os nós e apaga os dados, para restaurar
-  --data-of NOME      o mesmo para um nó; pode ser repetida
+  --keep-data         mantém os volumes, os ConfigMaps e o namespace deles
+  --data              só remove o controlador, para todos os nós e apaga os
+                      dados, para restaurar
+  --data-of NOME      só para um nó e apaga os dados dele; pode ser repetida
   --overlay NOME      usa o namespace deste overlay; por padrão
                       PAXOS_NAMESPACE, senão paxos
   --minikube O_QUÊ    keep, stop ou delete: mantém, para ou exclui o Minikube

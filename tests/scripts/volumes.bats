@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
-# Tests that cleanup-paxos-k8s.sh deletes the data of volumes, or names what is left.
+# Tests that cleanup-paxos-k8s.sh deletes the data of volumes, or names what is left, and that it
+# removes the controller first.
 
 load common
 
@@ -49,7 +50,7 @@ cleanup() { "$ROOT/cleanup-paxos-k8s.sh" "$@" </dev/null; }
     rm "$STANDIN/no_ssh"
     cleanup --data --yes
     [ "$(wc -l <"$STANDIN/volumes")" -eq 1 ]
-    no_calls 'delete (deployments|configmaps|namespace)'
+    no_calls 'delete (deployments|namespace|.*paxos-config)'
 }
 
 @test "one node loses its data only if the others can replace it, and somebody says yes" {
@@ -70,4 +71,97 @@ cleanup() { "$ROOT/cleanup-paxos-k8s.sh" "$@" </dev/null; }
     exits 0 --yes --data-of learner2
     in_order 'scale .*learner2 --replicas=0' 'delete pods' "rm -rf $KEPT/learner2-data$"
     no_calls '(delete|scale|ssh) .*(acceptor|learner1)'
+}
+
+with_controller() {
+    printf '%s\n' statefulset/paxos-controller pod/paxos-controller-0 configmap/paxos-accepted \
+        >"$STANDIN/controller_objects"
+}
+
+# controller_went_first: its pod was gone before its other objects, and before anything else changed.
+controller_went_first() {
+    diff <(calls '^kubectl (delete|scale|annotate)' | head -n 7 | sed 's/^kubectl delete //; s/ -n .*//') - <<'CALLS'
+statefulset paxos-controller --cascade=foreground
+pod paxos-controller-0
+configmap/paxos-controller
+lease/paxos-rollout
+serviceaccount/paxos-controller
+role/paxos-controller
+rolebinding/paxos-controller
+CALLS
+}
+
+@test "the full removal begins with the controller, and the accepted file goes with the volumes" {
+    with_controller
+    cleanup --yes --keep-data
+    controller_went_first
+    no_calls 'delete .*paxos-accepted'
+    : >"$STANDIN/calls"
+    cleanup --yes
+    controller_went_first
+    in_order 'delete persistentvolumeclaims' 'delete configmaps .*paxos-accepted'
+}
+
+@test "a restore removes the controller after the question, and the data of one node does not" {
+    with_controller
+    run cleanup --data
+    [ "$status" -eq 1 ]
+    no_calls 'delete'
+    cleanup --yes --data-of learner2
+    no_calls 'delete .*paxos-(controller|rollout|accepted)'
+    : >"$STANDIN/calls"
+    printf 'persistentvolumeclaim/learner1-data\n' >"$STANDIN/claims"
+    cleanup --data --yes
+    controller_went_first
+    in_order 'scale ' 'delete persistentvolumeclaims' 'delete configmaps paxos-accepted'
+}
+
+@test "a restore removes the controller also if the claims are gone already" {
+    rm "$STANDIN"/{claims,volumes}
+    cleanup --data
+    with_controller
+    run cleanup --data
+    [[ $status -eq 1 && $output == *'Remove the controller'* ]]
+    no_calls 'delete'
+    cleanup --data --yes
+    controller_went_first
+    calls 'delete configmaps paxos-accepted'
+}
+
+@test "missing permissions stop the cleanup only if a controller would keep running" {
+    printf '^(get|delete) (statefulset |lease|role|serviceaccount)\n' >"$STANDIN/denied"
+    run cleanup --yes --keep-data
+    [[ $status -eq 0 && $output != *orbidden* ]]
+    with_controller
+    : >"$STANDIN/calls"
+    run cleanup --yes --data
+    [[ $status -eq 1 && $output == *'controller could not be removed'*Forbidden* ]]
+    no_calls 'scale|delete (pod|persistent|configmap)'
+    printf '^delete role/\n' >"$STANDIN/denied"
+    run cleanup --yes
+    [[ $status -eq 0 && $output == *'role/paxos-controller was not deleted'* ]]
+}
+
+@test "the controller's record says whether a node without a Deployment is still needed" {
+    sed -i '/^learner2 /d' "$STANDIN/deployments"
+    # The controller has added learner2, which the annotation does not know.
+    printf 'learner1' >"$STANDIN/paxosd-nodes"
+    local stage
+    for stage in planned created; do
+        printf 'learner1 7 learner created\nlearner2 8 learner %s\n' "$stage" >"$STANDIN/accepted_nodes"
+        run cleanup --yes --data-of learner2
+        [ "$status" -eq 4 ]
+    done
+    printf 'paxos-accepted\n' >"$STANDIN/denied"
+    run cleanup --yes --data-of learner2
+    [ "$status" -eq 3 ]
+    rm "$STANDIN"/{denied,accepted_nodes}
+    printf 'learner1 learner2' >"$STANDIN/paxosd-nodes"
+    run cleanup --yes --data-of learner2
+    [ "$status" -eq 4 ]
+    no_calls 'delete'
+    # The controller has removed learner2, which the annotation still lists.
+    printf 'learner1 7 learner created\nlearner2 8 learner removed\n' >"$STANDIN/accepted_nodes"
+    cleanup --yes --data-of learner2
+    calls 'delete persistentvolumeclaims learner2-data'
 }
