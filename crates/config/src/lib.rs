@@ -20,12 +20,14 @@
 //!   unlisted machines.
 //! - `origin` rereads the file. `verdict` refuses a file that changes what is fixed in the cluster,
 //!   and `change` decides what a running node does with the other changes.
+//! - `copies` reads the accepted files from which a node starts if its own file is wrong.
 //! - `formed` compares the file with the settings that were fixed when the cluster was formed.
 //! - `table` substitutes the log's table of machines for the machines in the file.
 //! - `locate`, `source` and `error` find where a value was written, and report it in errors.
 
 mod callers;
 mod change;
+mod copies;
 mod default_names;
 mod environment;
 mod error;
@@ -56,6 +58,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 pub use change::Followed;
+#[doc(hidden)]
+pub use copies::AcceptedCopies;
 pub use environment::{Env, environment, variable};
 pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;

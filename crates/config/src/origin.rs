@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::copies::AcceptedCopies;
 use super::environment::Env;
 use super::error::ConfigErrors;
 use super::read;
@@ -36,6 +37,13 @@ impl Origin {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the directory of the Kubernetes controller, if the environment names one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepted_copies(&self) -> Option<AcceptedCopies> {
+        AcceptedCopies::from_env(&self.env)
     }
 
     /// Reads the file again.

@@ -14,6 +14,8 @@ pub(super) struct SourceText {
     pub(super) text: String,
     /// The environment variables that set a value, by setting.
     pub(super) variables: BTreeMap<KeyPath, String>,
+    /// Set if the file is an accepted copy: why the node has refused its normal file at its start.
+    pub(super) refusal_of_normal_file: Option<String>,
 }
 
 impl SourceText {

@@ -7,6 +7,8 @@
 //! holds the state that all parts of a node use. [`client`] contains the calls that the API may
 //! make; this crate knows nothing about HTTP routes.
 
+#[doc(hidden)]
+pub mod accepted_copy;
 pub mod acceptor;
 pub mod access;
 #[doc(hidden)]

@@ -7,6 +7,10 @@
 //!
 //! The verdict on a file depends on what the cluster knows, which a node learns only over time. So
 //! the watcher also judges an unchanged file again, including the file that the node started with.
+//!
+//! A node that has started from an accepted copy (see `accepted_copy`) watches its normal file too.
+//! Until it follows that file, the verdict includes the objections of the present copy, because
+//! gossip knows nothing just after all nodes have restarted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +53,11 @@ struct ConfigWatcher {
     shared: Arc<Shared>,
     /// The origin of the configuration, the SIGHUP receiver, and the control for the log level.
     reloads: Reloads,
-    /// The content of the configuration file when it was last applied or rejected.
-    last_text: FileText,
+    /// The content of the configuration file when it was last applied or rejected. `None` if the
+    /// node has started from a copy, and has not judged the file since.
+    last_text: Option<FileText>,
+    /// The copy of the last accepted file. Only set while the node runs from a copy.
+    latest_copy: Option<Config>,
     /// Why the configuration's token, key or certificate files cannot be used, if the configuration
     /// is otherwise valid. While this is set, every poll tries the configuration again.
     credential_error: Option<String>,
@@ -83,7 +90,9 @@ enum Change {
 #[doc(hidden)]
 pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
-    let last_text = Ok(shared.config().text().to_owned());
+    let running = shared.config();
+    let last_text = (!running.is_accepted_copy()).then(|| Ok(running.text().to_owned()));
+    shared.config_refusal.send_replace(running.refusal_of_normal_file().map(str::to_owned));
     let refusals = shared.config_refusal.subscribe();
     let origin = reloads.origin.clone();
     let me = shared.me.clone();
@@ -98,6 +107,7 @@ pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
         shared: shared.clone(),
         reloads,
         last_text,
+        latest_copy: None,
         applied_machines: machines,
         credential_error: None,
         gossip: gossip.clone(),
@@ -120,6 +130,9 @@ impl ConfigWatcher {
         let _guard = self.shared.failed.on_panic("watcher of the configuration");
         let mut member_tables = self.shared.member_table.subscribe();
         member_tables.mark_changed();
+        if self.last_text.is_none() {
+            self.poll_file().await;
+        }
         loop {
             tokio::select! {
                 biased;
@@ -149,7 +162,7 @@ impl ConfigWatcher {
         let Ok(file) = self.reloads.origin.parse(running.text().to_owned()) else { return };
         let new = member_table::applied(&file, member_table.as_ref());
         if new.lines() != running.lines() {
-            self.last_text = Ok(running.text().to_owned());
+            self.last_text = Some(Ok(running.text().to_owned()));
             // If a certificate cannot be read now, leave `self.applied_machines` unchanged, so that
             // the next poll tries again. The table needs no verdict, because it is the cluster's.
             self.judged = Some(JudgedFile { config: new.clone(), verdict: Verdict::default() });
@@ -170,7 +183,7 @@ impl ConfigWatcher {
         let origin = self.reloads.origin.clone();
         let file = &self.shared.neighbours.config_file_text;
         let Some(found) = file.get(FILE_SETTLE_TIME, move || origin.read()).await else { return };
-        if found == self.last_text {
+        if self.last_text.as_ref() == Some(&found) {
             if self.has_verdict_changed() {
                 self.apply_or_reject(found).await;
             } else if let Some(why) = self.credential_error.clone() {
@@ -189,6 +202,17 @@ impl ConfigWatcher {
         if let Some(view) = self.gossip.ask(Call::View).await {
             self.observations.observe(&view, &self.shared.config());
         }
+        self.latest_copy = self.read_latest_copy().await;
+    }
+
+    /// Reads the copy of the last accepted file, if the node runs from a copy. It is read again
+    /// each time, so that replacing or deleting an outdated copy releases the node.
+    async fn read_latest_copy(&self) -> Option<Config> {
+        if !self.shared.config().is_accepted_copy() {
+            return None;
+        }
+        let copies = self.reloads.origin.accepted_copies()?;
+        tokio::task::spawn_blocking(move || copies.latest()).await.ok()?
     }
 
     /// Returns whether the last valid file would now get another verdict.
@@ -198,6 +222,10 @@ impl ConfigWatcher {
 
     /// Returns the cluster's objections to `file`, as far as this node knows the cluster.
     fn verdict_on(&self, file: &Config) -> Verdict {
+        let of_copy = self.latest_copy.as_ref().map(|copy| file.verdict_of_copy(copy));
+        if let Some(verdict) = of_copy.filter(|verdict| !verdict.0.is_empty()) {
+            return verdict;
+        }
         let shared = &self.shared;
         let own_limits = shared.epoch.borrow().as_ref().map(|epoch| epoch.limits);
         let nodes = match shared.member_table() {
@@ -223,7 +251,7 @@ impl ConfigWatcher {
     /// Parses the file text `found`, and applies or rejects it. `known` is a reason for rejection
     /// that was already reported, and is not reported again.
     async fn apply_or_reject_without_repeating(&mut self, found: FileText, known: Option<String>) {
-        self.last_text.clone_from(&found);
+        self.last_text = Some(found.clone());
         self.credential_error = None;
         self.judged = None;
         let mut listing_without_me = None;
@@ -351,7 +379,12 @@ impl ConfigWatcher {
     /// Counts, publishes and logs that the changed configuration was rejected for the reason `why`.
     /// `result` is "invalid" or "refused".
     fn report_rejection(&self, result: &'static str, why: &str) {
-        let headline = format!("the changed configuration is {result}; the node keeps the old one");
+        let kept = if self.shared.config().is_accepted_copy() {
+            "the accepted copy"
+        } else {
+            "the old one"
+        };
+        let headline = format!("the changed configuration is {result}; the node keeps {kept}");
         self.publish_rejection(result, &headline, why);
     }
 
@@ -439,7 +472,7 @@ const REFUSED_EVENT_KIND: &str = "config-refused";
 const INVALID_EVENT_KIND: &str = "config-invalid";
 
 /// Joins all errors into one line.
-fn join_errors(errors: &ConfigErrors) -> String {
+pub(super) fn join_errors(errors: &ConfigErrors) -> String {
     let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
     lines.join("; ")
 }

@@ -1,5 +1,6 @@
 //! Changes of the configuration file and of the members.
 
+mod accepted_copy;
 mod members;
 mod recorded_edits;
 mod reload;

@@ -142,7 +142,7 @@ fn restart_proposers(cluster: &mut Cluster, edit: impl FnOnce(&mut Cluster)) {
 }
 
 /// Lists and starts the node `name`, with the role of the node `like`.
-fn add(cluster: &mut Cluster, like: &str, name: &str, id: u64) {
+pub(super) fn add(cluster: &mut Cluster, like: &str, name: &str, id: u64) {
     let like = cluster.config.named(like).unwrap().clone();
     let (api_port, monitor_port) = (cluster.free_port(), cluster.free_port());
     let (id, name) = (NodeId::new(id).unwrap(), name.to_owned());
@@ -158,7 +158,7 @@ fn add(cluster: &mut Cluster, like: &str, name: &str, id: u64) {
 }
 
 /// Waits until the leader has the `acceptors` or `learners` with these numbers, and no edit.
-fn wait_for(cluster: &Cluster, role: &str, numbers: &[u8]) -> Value {
+pub(super) fn wait_for(cluster: &Cluster, role: &str, numbers: &[u8]) -> Value {
     let names: Vec<_> =
         numbers.iter().map(|it| format!("{}{it}", role.trim_end_matches('s'))).collect();
     cluster.poll(&format!("the {role} are {names:?}"), || {

@@ -104,12 +104,12 @@ fn new_machines_that_have_started_with_a_wrong_name_form_the_cluster_of_the_corr
     }
 }
 
-fn node<'c>(config: &'c mut Config, name: &str) -> &'c mut NodeConfig {
+pub(super) fn node<'c>(config: &'c mut Config, name: &str) -> &'c mut NodeConfig {
     config.nodes.iter_mut().find(|node| node.name == name).unwrap()
 }
 
 /// Stops all nodes in `names`, and then starts them.
-fn restart(cluster: &mut Cluster, names: &[String]) {
+pub(super) fn restart(cluster: &mut Cluster, names: &[String]) {
     for name in names {
         cluster.kill9(name);
     }
@@ -134,7 +134,7 @@ fn wait_for_gossip(cluster: &Cluster) {
 }
 
 /// Waits until each node in `names` refuses its file, or until each accepts it.
-fn wait_for_refusal(cluster: &Cluster, names: &[String], is_refused: bool) {
+pub(super) fn wait_for_refusal(cluster: &Cluster, names: &[String], is_refused: bool) {
     for name in names {
         cluster.poll(&format!("{name} refuses its file: {is_refused}"), || {
             let refused = metric(cluster, name, "paxosd_config_refused")?;

@@ -260,7 +260,8 @@ impl AdminService {
                     format_version: Some(status.format.get()),
                     current_leader: status.leader.map(|ballot| node_number(ballot.proposer.node())),
                     first_unchosen_slot: Some(status.first_unchosen.get()),
-                    listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
+                    listed: (!config.is_accepted_copy())
+                        .then(|| config.nodes.iter().map(|node| node.id.get()).collect()),
                     missing_acceptors: missing.map(|acceptor| name_of(acceptor.node())).collect(),
                     ..self.brief_with_membership()
                 }

@@ -126,7 +126,12 @@ impl MembersService {
     pub(crate) async fn apply_config_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let timeout = change_timeout(&request)?;
-        let (epoch, _) = self.epoch_and_status().await?;
+        let (epoch, status) = self.epoch_and_status().await?;
+        if status.is_leader && self.shared.config().is_accepted_copy() {
+            return Err(Problem::conflict("The file cannot be applied yet")
+                .detail("the leader cannot use its file, and runs from the accepted copy")
+                .hint("correct the file; `paxosd why` shows the mistake"));
+        }
         let pending = self.coordinator_status().await?;
         if let Some(plan) = &pending.file_plan {
             self.audit_member_change(&Members::of(&epoch), &plan.edit.next, &BTreeSet::new());

@@ -1,15 +1,15 @@
 //! Runs one or more nodes in this process until it is told to stop.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::Context;
-use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use paxosd_config::{AcceptedCopies, Config, ConfigErrors, Env, NodeConfig, Origin};
 use paxosd_core::paxos::machines::FormedAlone;
 use paxosd_core::types::Role;
 use paxosd_node::member_table::with_stored_machine;
-use paxosd_node::{HugePages, StartOver, telemetry};
+use paxosd_node::{HugePages, StartOver, accepted_copy, telemetry};
 
 use crate::args::RunArgs;
 use crate::connect::config::{config_file, named_machine_and_env};
@@ -31,7 +31,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     }
     let huge_pages = HugePages::disable();
     let file = config_file(args.config.as_deref(), env);
-    let config = Config::load(&file, env)?;
+    let config = load_file_or_copy(args, &file, env)?;
     let completed = args.name.first().and_then(|name| with_stored_machine(&config, name));
     let lacks_own_line = completed.is_some();
     let config = completed.unwrap_or(config);
@@ -51,6 +51,14 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     for warning in warnings {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
+    if let Some(refusal) = config.refusal_of_normal_file() {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "starting from the accepted copy {}, because the configuration file cannot be used: \
+             {refusal}",
+            config.file_name()
+        );
+    }
     if lacks_own_line {
         tracing::warn!(
             target: LOG_TARGET,
@@ -69,6 +77,18 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
         force_exit_after_timeout(failure.exit);
         failure
     })
+}
+
+/// Loads `file`, or the accepted copy that replaces it if the node cannot use `file`.
+fn load_file_or_copy(args: &RunArgs, file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+    let normal = Config::load(file, env);
+    let select = |config: &Config| {
+        let nodes = selected_nodes(args, file.to_path_buf(), config, env)?;
+        Ok(nodes.into_iter().map(|(node, _)| node).collect())
+    };
+    let copy = AcceptedCopies::from_env(env)
+        .and_then(|copies| accepted_copy::choose(normal.as_ref(), &copies, select));
+    copy.map_or(normal, Ok)
 }
 
 /// Returns the error for the only member of a cluster that is told to join another cluster.

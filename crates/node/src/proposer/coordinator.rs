@@ -62,6 +62,8 @@ pub(super) struct CoordinatorHost {
     attempts: BTreeMap<RequestId, AbortHandle>,
     /// The last logged progress of an edit of the file. The same text is not logged twice in a row.
     last_progress: Option<String>,
+    /// Whether the last configuration was an accepted copy, and not the node's normal file.
+    runs_from_copy: bool,
 }
 
 /// On a proposer, starts the task that gives the coordinator its rounds and its observations.
@@ -160,7 +162,8 @@ impl ProposerHandle {
 
 impl CoordinatorHost {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        let members = listed_members(&shared.config());
+        let config = shared.config();
+        let members = listed_members(&config);
         let me = ProposerId(shared.me.id);
         Self {
             shared: shared.clone(),
@@ -171,6 +174,7 @@ impl CoordinatorHost {
             call_callers: BTreeMap::new(),
             attempts: BTreeMap::new(),
             last_progress: None,
+            runs_from_copy: config.is_accepted_copy(),
         }
     }
 
@@ -184,7 +188,13 @@ impl CoordinatorHost {
 
     /// Handles a new configuration. `epoch` is the proposer's epoch.
     pub(super) fn on_config(&mut self, config: &Config, epoch: Option<&Epoch>) {
-        self.coordinator.on_file(listed_members(config), epoch);
+        let members = listed_members(config);
+        // Nobody has edited the copy into the file, so their difference is not an edit.
+        if std::mem::replace(&mut self.runs_from_copy, config.is_accepted_copy()) {
+            self.coordinator.on_first_file(members, epoch);
+        } else {
+            self.coordinator.on_file(members, epoch);
+        }
     }
 
     pub(super) fn on_epoch(&mut self, epoch: &Epoch) {

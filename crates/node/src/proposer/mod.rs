@@ -130,7 +130,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         .with_command_bytes_max(config.command_bytes_max())
         .polling_formats()
         .adapting();
-    proposer.set_file(config.listing());
+    set_file_unless_copy(&mut proposer, &config);
     let task = Task {
         shared: shared.clone(),
         proposer,
@@ -140,6 +140,15 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         handover_waiters: Vec::new(),
     };
     shared.tracker.spawn(task.run(inbox));
+}
+
+/// Tells `proposer` which nodes its file lists. An accepted copy is withheld, because it may be
+/// older than the file that the log has recorded, and would then undo that edit. A proposer without
+/// a file neither proposes nor confirms an edit.
+fn set_file_unless_copy(proposer: &mut Proposer, config: &Config) {
+    if !config.is_accepted_copy() {
+        proposer.set_file(config.listing());
+    }
 }
 
 fn settings_of(config: &Config) -> ProposerSettings {
@@ -288,7 +297,7 @@ impl Task {
     /// Passes the settings and the node list of `config` to the proposer.
     fn set_settings(&mut self, config: &Config) {
         self.coordinator.on_config(config, self.proposer.formed());
-        self.proposer.set_file(config.listing());
+        set_file_unless_copy(&mut self.proposer, config);
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);
         self.set_quota(config);

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Once;
 
-use paxosd_config::{Config, ConfigErrors, Env, variable};
+use paxosd_config::{AcceptedCopies, Config, ConfigErrors, Env, variable};
 use paxosd_node::last_good::{self, LastGood};
 use paxosd_node::member_table::applied;
 use paxosd_storage::member_table;
@@ -60,12 +60,23 @@ fn loaded_or_last_good_config(
     };
     let Ok(running) = Config::parse(file.display().to_string(), text, env) else { return loaded };
     REJECTED_FILE_WARNING_ONCE.call_once(|| {
+        let advice = if has_copy_with_local_node(env) {
+            "If they restart, they use the accepted copy. Correct the file"
+        } else {
+            "Correct the file before they restart"
+        };
         output::print_to_stderr(&format!(
-            "warning: the nodes here keep their last good configuration. Correct the file before \
-             they restart:\n{mistakes}"
+            "warning: the nodes here keep their last good configuration. {advice}:\n{mistakes}"
         ));
     });
     Ok(running)
+}
+
+/// Returns whether an accepted copy lists the node that the environment identifies.
+fn has_copy_with_local_node(env: &Env) -> bool {
+    let lists_node =
+        |copy: Config| copy.identify(None, env).is_ok_and(|node| copy.node(node.id).is_some());
+    AcceptedCopies::from_env(env).is_some_and(|copies| copies.all().any(lists_node))
 }
 
 /// Returns the configuration `file`, updated with the cluster's current machines. They come from

@@ -49,19 +49,25 @@ impl FileMembers {
         out: &mut Vec<Effect>,
     ) {
         let proposer = &*context.proposer;
-        let Some((epoch, file)) = proposer.formed().zip(proposer.file()) else { return };
+        let Some(epoch) = proposer.formed().filter(|epoch| epoch.machines.is_none()) else {
+            return;
+        };
         let status = proposer.status(context.now);
         let plan = self.plan(context, observed);
         let is_removed = |leader: &Ballot| {
             plan.as_ref().is_some_and(|plan| plan.needs_successor_of(leader.proposer.node()))
         };
         let removed_leader = status.leader.filter(is_removed).map_or(0, Ballot::proposal_number);
-        let file = observed.listing_without_me.map_or(file, |listing| file.with_listing(listing));
-        out.extend([
-            Effect::Publish(REPORT_KEY, self.edits.report(epoch)),
-            Effect::Publish(RECORD_KEY, file.report()),
-            Effect::Publish(REMOVED_LEADER_KEY, removed_leader.to_string()),
-        ]);
+        // A proposer without a file has nothing to report, but must still hand over if it leads.
+        if let Some(file) = proposer.file() {
+            let file =
+                observed.listing_without_me.map_or(file, |listing| file.with_listing(listing));
+            out.extend([
+                Effect::Publish(REPORT_KEY, self.edits.report(epoch)),
+                Effect::Publish(RECORD_KEY, file.report()),
+                Effect::Publish(REMOVED_LEADER_KEY, removed_leader.to_string()),
+            ]);
+        }
         let Some(own_ballot) = status.leader.filter(|_| status.is_leader) else { return };
         hand_over_if_removed(context, observed, own_ballot, out);
         if let Some(plan) = plan {

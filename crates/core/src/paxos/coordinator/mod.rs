@@ -127,6 +127,13 @@ impl Coordinator {
         self.file_members.edits.follow(members, epoch);
     }
 
+    /// Like [`on_file`](Self::on_file), for a host that has withheld its file from the proposer so
+    /// far. The coordinator continues as if it had been created with `members`.
+    pub fn on_first_file(&mut self, members: Members, epoch: Option<&Epoch>) {
+        self.file_members.edits = Edits::new(members.clone());
+        self.on_file(members, epoch);
+    }
+
     /// Records that the proposer has entered `epoch`.
     pub fn on_epoch(&mut self, epoch: &Epoch) {
         self.file_members.edits.settle(epoch);
