@@ -270,6 +270,32 @@ spec:
               Nodes that refuse it: {{ $value }}. They go on with the old one. Run `paxosd why` for
               the reason, and correct the file. The nodes read it again by themselves.
 
+        - alert: PaxosdEditNotApplied
+          expr: max by (cluster, namespace) (paxosd_controller_state{state=~"rejected|waiting"}) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The controller of paxosd has rejected an edit, or cannot continue with it.
+            description: >-
+              The cluster does not match its ConfigMap. Run `paxosd why` or `kubectl describe
+              configmap paxos-controller` for the reason, and for what to do.
+
+        # Without a controller, the heartbeat is 0.
+        - alert: PaxosdControllerDown
+          expr: |-
+            time() - max by (cluster, namespace) (paxosd_controller_heartbeat_timestamp_seconds > 0)
+            > 300
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: The controller of paxosd is not running.
+            description: >-
+              The cluster serves without the controller, but an edit of the ConfigMap does not create,
+              stop or restart any node. Run `paxosd why`, and `kubectl describe pod
+              paxos-controller-0`.
+
         - alert: PaxosdCredentialsRefused
           expr: sum by (cluster, namespace) (paxosd_credentials_refused) > 0
           for: 5m

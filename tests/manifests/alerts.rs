@@ -135,6 +135,22 @@ const WRONG: &[Wrong] = &[
         value: "2",
     },
     Wrong {
+        alert: "PaxosdEditNotApplied",
+        // An edit that is first rejected and then waits is one alert.
+        changes: &[
+            (r#"paxosd_controller_state{state="rejected""#, "", "0x10 1x15 0x35"),
+            (r#"paxosd_controller_state{state="waiting""#, "", "0x26 1x34"),
+        ],
+        name: None,
+        value: "1",
+    },
+    Wrong {
+        alert: "PaxosdControllerDown",
+        changes: &[("paxosd_controller_heartbeat_timestamp_seconds", "client1", "0+60x10 600x50")],
+        name: None,
+        value: "1800",
+    },
+    Wrong {
         alert: "PaxosdCredentialsRefused",
         changes: &[("paxosd_credentials_refused", "client1", "0x10 1x50")],
         name: None,
@@ -246,6 +262,10 @@ impl Series {
             ("commands_total", r#"result="applied""#, has(node.role == Role::Client, "0+6000x60")),
             ("commands_total", r#"result="unknown""#, "0x60"),
             ("config_refused", "", "0x60"),
+            ("controller_state", r#"state="in_progress""#, "1x60"),
+            ("controller_state", r#"state="waiting""#, "0x60"),
+            ("controller_state", r#"state="rejected""#, "0x60"),
+            ("controller_heartbeat_timestamp_seconds", "", "0x60"),
             ("credentials_refused", "", "0x60"),
             ("twins", "", "0x60"),
             ("archive_max_age_seconds", "", has(node.role == Role::Learner, "120x60")),

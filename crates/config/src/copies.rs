@@ -1,7 +1,7 @@
 //! Reads the copies of accepted configuration files that the Kubernetes controller keeps.
 //!
-//! An edit of the ConfigMap reaches the pods whether or not it is correct. A running node ignores a
-//! wrong file, but a node that restarts has forgotten its last good one, and starts from a copy.
+//! An edit of the `ConfigMap` reaches the pods whether or not it is correct. A running node ignores
+//! a wrong file, but a node that restarts has forgotten its last good one, and starts from a copy.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -21,6 +21,7 @@ mod breaks;
 pub mod capacity;
 pub mod client;
 pub mod clock;
+mod controller_report;
 mod disk;
 mod duplicates;
 pub mod failure;

@@ -27,7 +27,7 @@ use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
 use super::known::Observations;
 use super::telemetry::LogControl;
-use super::{Shared, StartOver, access, gossip, last_good, member_table};
+use super::{Shared, StartOver, access, controller_report, gossip, last_good, member_table};
 
 /// What a node needs to reload its configuration file.
 #[derive(Debug)]
@@ -93,6 +93,8 @@ pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
     let running = shared.config();
     let last_text = (!running.is_accepted_copy()).then(|| Ok(running.text().to_owned()));
     shared.config_refusal.send_replace(running.refusal_of_normal_file().map(str::to_owned));
+    shared.metrics.controller().set_runs_from_copy(running.is_accepted_copy());
+    controller_report::start(shared, &reloads.origin);
     let refusals = shared.config_refusal.subscribe();
     let origin = reloads.origin.clone();
     let me = shared.me.clone();
@@ -402,6 +404,7 @@ impl ConfigWatcher {
     /// take effect now and which need a restart.
     fn apply(&self, followed: Followed) {
         let Followed { config, taken, waiting, conflict } = followed;
+        self.shared.metrics.controller().set_runs_from_copy(config.is_accepted_copy());
         self.shared.metrics.config_applied(config.digest(), waiting.len());
         self.shared.config_refusal.send_replace(None);
         let shared = &self.shared;

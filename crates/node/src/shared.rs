@@ -96,6 +96,9 @@ pub struct Shared {
     /// Why this node has rejected the configuration file, or `None` if it has accepted the file.
     #[doc(hidden)]
     pub config_refusal: watch::Sender<Option<String>>,
+    /// The report of the Kubernetes controller, if this node has one.
+    #[doc(hidden)]
+    pub controller_report: watch::Sender<Option<paxosd_survey::ControllerReport>>,
     /// The name of another cluster, if most acceptors of the configuration respond with that name.
     /// Only kept up to date until this node has joined.
     pub(super) other_cluster_name: Mutex<Option<String>>,

@@ -158,6 +158,7 @@ impl PreparedNode {
             restore_notes: OnceLock::new(),
             rejected_listing_without_me: watch::Sender::new(None),
             config_refusal: watch::Sender::new(None),
+            controller_report: watch::Sender::new(None),
             other_cluster_name: Mutex::default(),
             member_table,
             life,

@@ -10,7 +10,7 @@ use super::capacity::Capacity;
 use super::cluster::{Archived, Destination};
 use super::files::FileReport;
 use super::limits::Used;
-use super::{PendingEdit, TableReport};
+use super::{ControllerReport, PendingEdit, TableReport};
 
 /// The fields of `/view-logs?brief=true`, for all roles. A field has its default value if it
 /// belongs to another role, or if an older node does not send it.
@@ -36,6 +36,12 @@ pub struct Brief {
     pub counted_learners: Option<Vec<u64>>,
     /// Why the node refuses its configuration file. Older nodes do not send this.
     pub config_refusal: Option<String>,
+    /// Whether the node runs from an accepted copy, because it could not use its file at its start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub runs_from_copy: bool,
+    /// The report of the Kubernetes controller, if the node has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub controller: Option<ControllerReport>,
     /// The change of members that a proposer's configuration file requests, and that the cluster
     /// has not applied yet.
     pub file: Option<PendingEdit>,

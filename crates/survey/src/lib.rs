@@ -21,6 +21,7 @@ mod ask;
 mod brief;
 pub mod capacity;
 pub mod cluster;
+mod controller;
 mod edit;
 mod endpoints;
 mod events;
@@ -52,6 +53,8 @@ pub use ask::{LISTED_PEERS, ONLY_CLUSTER};
 #[doc(hidden)]
 pub use brief::Brief;
 pub use cluster::Cluster;
+#[doc(hidden)]
+pub use controller::{ControllerReport, ControllerState};
 #[doc(hidden)]
 pub use edit::PendingEdit;
 #[doc(hidden)]

@@ -163,7 +163,7 @@ fn survives_restart(mistake: &str, edit: impl FnOnce(&Cluster)) {
         ("status", "leader: "),
         ("send x", "ok: "),
         ("get acceptor1 /metrics", "paxosd_config_refused 1"),
-        ("why", "refused the changed configuration file"),
+        ("why", "run from the accepted copy"),
     ] {
         cluster.poll(&format!("`{line}` works, and says: {mistake}"), || {
             let (output, warning) = beside(&cluster, "proposer1", line);
@@ -174,12 +174,14 @@ fn survives_restart(mistake: &str, edit: impl FnOnce(&Cluster)) {
     assert!(beside(&cluster, "client1", "why --output json").0.contains(mistake));
     for name in &names {
         assert_eq!(metric(&cluster, name, "paxosd_config_refused"), Some(1.0), "{name}");
+        assert_eq!(metric(&cluster, name, "paxosd_config_from_copy"), Some(1.0), "{name}");
     }
 
     rewrite(&cluster, |_| {});
     wait_for_refusal(&cluster, &names, false);
     wait_for_write(&cluster);
     for name in &names {
+        assert_eq!(metric(&cluster, name, "paxosd_config_from_copy"), Some(0.0), "{name}");
         let log = cluster.log(name);
         assert_eq!(log.matches("starting from the accepted copy").count(), 1, "{log}");
         assert!(!log.contains("starting over"), "{log}");

@@ -138,6 +138,7 @@ impl AdminService {
         let files = shared.disk.report().clone();
         let backlog_ms = shared.metrics.backlog().borrow().map(ms);
         let config_refusal = shared.config_refusal.borrow().clone();
+        let controller = shared.controller_report.borrow().clone();
         Some(Brief {
             node_id: Some(shared.me.id.get()),
             name: shared.me.name.clone(),
@@ -145,6 +146,8 @@ impl AdminService {
             format_version_allowed: Some(format::allowed_by(&shared.config()).get()),
             has_etcd_flags: Some(shared.config().is_from_flags()),
             config_refusal,
+            runs_from_copy: shared.config().is_accepted_copy(),
+            controller,
             file: pending_edit,
             table: report::table(shared),
             is_removed: Some(shared.life.refusal() == Some(ServiceRefusal::Removed)),

@@ -308,7 +308,24 @@ export const FINDINGS = {
     ],
     config_waits: (nodes) => [
         `Há mudanças na configuração que só valem depois de reiniciar ${all(nodes)}.`,
-        "Reinicie um nó de cada vez.",
+        "Se o controlador do Kubernetes está aplicando a mudança, espere. Senão, reinicie um nó " +
+            "de cada vez.",
+    ],
+    controller_down: (_, value) => [
+        `O controlador não está em execução: o último relatório dele tem ${value} minutos.`,
+        "O cluster funciona sem ele. `kubectl -n paxos describe pod paxos-controller-0` mostra mais.",
+    ],
+    controller_rejected: () => [
+        "O controlador rejeitou a edição do ConfigMap.",
+        "`paxosd why` diz por quê. Corrija o ConfigMap ou desfaça a mudança.",
+    ],
+    controller_waiting: () => [
+        "O controlador não consegue continuar a edição do ConfigMap.",
+        "`paxosd why` diz por quê e o que fazer.",
+    ],
+    controller_working: () => [
+        "O controlador está aplicando a edição do ConfigMap.",
+        "`paxosd why` mostra o passo atual.",
     ],
     config_differs: (nodes) => [
         `${all(nodes)} ${fits(nodes, "usa", "usam")} um arquivo de configuração diferente.`,

@@ -4,6 +4,7 @@
 mod archive;
 mod brief;
 mod capacity;
+mod controller;
 mod durations;
 mod etcd;
 mod files;
@@ -34,6 +35,7 @@ use tokio::sync::watch;
 pub use self::archive::ArchiveMetrics;
 #[doc(hidden)]
 pub use self::capacity::CapacityGauges;
+use self::controller::ControllerMetrics;
 use self::durations::{DurationHistogram, LastSyncs};
 #[doc(hidden)]
 pub use self::etcd::etcd_text;
@@ -93,6 +95,7 @@ struct ConfigMetrics {
     running_digest: Family<DigestLabels, Gauge>,
     /// The digest of the configuration in use, kept as a string for the node's status report.
     digest: watch::Sender<Option<String>>,
+    controller: ControllerMetrics,
 }
 
 /// The metrics of this node.
@@ -428,6 +431,11 @@ impl Metrics {
         self.leader_changes.inc();
     }
 
+    /// The metrics of the Kubernetes controller's report.
+    pub(crate) const fn controller(&self) -> &ControllerMetrics {
+        &self.config.controller
+    }
+
     /// Sets the digest of the configuration file that the node runs with.
     pub fn config_runs(&self, digest: u64) {
         let digest = format!("{digest:016x}");
@@ -550,6 +558,7 @@ impl ConfigMetrics {
             self.pending_member_changes.clone(),
         );
         registry.register("config_info", "Digest of the file in use", self.running_digest.clone());
+        self.controller.register(registry);
     }
 }
 

@@ -68,7 +68,7 @@ impl ClusterView<'_> {
     }
 
     /// Returns whether the leader has reported that its configuration file does not list this node.
-    fn is_unlisted_by_leader(&self, node: &QueriedNode) -> bool {
+    pub(super) fn is_unlisted_by_leader(&self, node: &QueriedNode) -> bool {
         let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
         let listed = leader.and_then(|leader| leader.state()?.listed.as_ref());
         listed.is_some_and(|ids| !ids.contains(&node.target.id.get()))

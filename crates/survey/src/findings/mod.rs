@@ -12,6 +12,7 @@
 //! - `nodes`: problems of single nodes.
 //! - `machines`: machines whose nodes are all down.
 //! - `setup`: configuration files, versions and restarts.
+//! - `controller`: what the Kubernetes controller reports.
 //! - `format`: nodes that hold the format version back.
 //! - `space`: a full store or disk.
 //! - `credentials`: tokens, keys and certificates.
@@ -26,6 +27,7 @@
 //! - `words`: helpers for building sentences.
 
 mod archive;
+mod controller;
 mod copies;
 mod credentials;
 mod damage;
@@ -257,6 +259,7 @@ impl ClusterView<'_> {
         self.check_data_copies(&mut found);
         found.tentative.extend(self.archive_late_finding());
         self.check_setup(&mut found);
+        self.check_controller(&mut found);
         self.check_credentials(&mut found);
         self.check_duplicate_processes(&mut found);
         self.check_machines_down(&mut found);

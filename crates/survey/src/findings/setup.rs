@@ -56,12 +56,18 @@ impl ClusterView<'_> {
     }
 
     fn config_refused_finding(&self) -> Option<Finding> {
-        let is_refused = |(_, report): &(&QueriedNode, &NodeReport)| report.measured.config_refused;
+        // A node refuses the file that removes it, until the controller stops that node.
+        let is_leaving = |node| self.is_controller_working() && self.is_unlisted_by_leader(node);
+        let is_refused = |(node, report): &(_, &NodeReport)| {
+            report.measured.config_refused && !is_leaving(*node)
+        };
         let nodes: Vec<&QueriedNode> =
             self.reports().filter(is_refused).map(|(node, _)| node).collect();
         let first = nodes.first()?;
+        let has_copy = |node: &&QueriedNode| node.state().is_some_and(|state| state.runs_from_copy);
+        let how = if nodes.iter().all(has_copy) { "from the accepted copy" } else { "as before" };
         let text = format!(
-            "{} {} refused the changed configuration file, and {} as before.",
+            "{} {} refused the changed configuration file, and {} {how}.",
             join_names(&nodes),
             singular_or_plural(&nodes, "has", "have"),
             singular_or_plural(&nodes, "runs", "run"),
@@ -112,7 +118,11 @@ impl ClusterView<'_> {
             join_names(&nodes),
             singular_or_plural(&nodes, "restarts", "restart")
         );
-        let advice = "Restart one node after the other.";
+        let advice = if self.is_controller_working() {
+            "Wait: the controller restarts the nodes, one at a time."
+        } else {
+            "Restart one node after the other."
+        };
         Some(finding(Kind::ConfigWaits, &nodes, text, advice).with_value(most))
     }
 

@@ -413,6 +413,86 @@ fn frequent_restarts_and_leader_changes_are_reported() {
     assert_says(&found[1], Kind::LeaderChanges, text, "Look for slow disks");
 }
 
+/// Gives the node `name` a report of the controller about its present file, written `age_s` ago.
+fn with_controller(
+    nodes: Vec<QueriedNode>,
+    name: &str,
+    state: &str,
+    age_s: u64,
+) -> Vec<QueriedNode> {
+    let report = crate::ControllerReport {
+        state: state.to_owned(),
+        reason: "Line 7 is the reason.".to_owned(),
+        since: String::new(),
+        heartbeat_s: 10_000 - age_s,
+        age_s,
+        is_about_present_file: true,
+    };
+    with(nodes, name, |node| node.result.as_mut().unwrap().state.controller = Some(report))
+}
+
+#[test]
+fn the_newest_report_of_the_controller_counts() {
+    let outdated = || with_controller(healthy(), "client2", "rejected", 900);
+    let stopped = only(&outdated());
+    assert_eq!((stopped.kind.as_str(), stopped.value), ("controller_down", Some(15)));
+    for (state, kind, severity) in [
+        ("rejected", "controller_rejected", Severity::Warning),
+        ("waiting", "controller_waiting", Severity::Warning),
+        ("in progress", "controller_working", Severity::Info),
+    ] {
+        let finding = only(&with_controller(outdated(), "learner1", state, 300));
+        assert_eq!((finding.kind.as_str(), finding.severity), (kind, severity));
+        assert_eq!(finding.advice, "Line 7 is the reason.");
+    }
+    for state in ["applied", "a state of a later release"] {
+        assert_eq!(found(&with_controller(outdated(), "learner1", state, 0)), []);
+    }
+}
+
+#[test]
+fn a_refusal_is_reported_once_and_not_for_a_node_that_the_controller_removes() {
+    let refusing = |refusal: &str| {
+        with(healthy(), "client2", |node| {
+            let report = node.result.as_mut().unwrap();
+            report.measured.config_refused = true;
+            report.state.config_refusal = Some(refusal.to_owned());
+        })
+    };
+    for (state, refusal) in [("rejected", "other words"), ("waiting", "7 is the reason")] {
+        let finding = only(&with_controller(refusing(refusal), "client1", state, 0));
+        assert_eq!((&*finding.kind, &*finding.advice), ("config_refused", "Line 7 is the reason."));
+    }
+    assert_eq!(found(&with_controller(refusing("other words"), "client1", "waiting", 0)).len(), 2);
+
+    let removed = with(refusing("not listed"), "proposer1", |leader| {
+        leader.result.as_mut().unwrap().state.listed = Some((1..=9).collect());
+    });
+    assert_eq!(only(&removed).kind, "config_refused");
+    let finding = only(&with_controller(removed, "client1", "in progress", 0));
+    assert_eq!(finding.kind, "controller_working");
+}
+
+#[test]
+fn the_advice_leaves_restarts_and_new_learners_to_a_running_controller() {
+    let nodes = with(without(&["learner2"]), "acceptor1", |node| {
+        let report = node.result.as_mut().unwrap();
+        report.measured.config_waits = 1;
+        report.state.lagging_learners = vec!["learner2".to_owned()];
+    });
+    let advice = |age_s| {
+        let nodes = with_controller(nodes.clone(), "client1", "in progress", age_s);
+        let (leader, quorum) = (find_leader(&nodes), count_acceptor_votes(&nodes));
+        let activity = &BTreeMap::new();
+        let view = ClusterView { plan: &plan(), nodes: &nodes, leader, quorum: &quorum, activity };
+        let waits = found(&nodes).into_iter().find(|finding| finding.kind == "config_waits");
+        format!("{} {}", waits.unwrap().advice, view.journals_full_finding().advice)
+    };
+    let (running, stopped) = (advice(0), advice(301));
+    assert!(running.starts_with("Wait") && running.contains("edit configmap"), "{running}");
+    assert!(stopped.starts_with("Restart") && stopped.contains("--without learner2"), "{stopped}");
+}
+
 #[test]
 fn configuration_files_and_versions_are_compared() {
     let mut nodes = healthy();
@@ -527,7 +607,9 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let words: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
     assert_eq!(words.len(), Kind::ALL.len());
     let page = testkit::documents::read("docs/reference/findings.md");
-    for word in words {
+    let of_controller =
+        ["controller_down", "controller_rejected", "controller_waiting", "controller_working"];
+    for word in words.into_iter().chain(of_controller) {
         assert!(page.contains(&format!("`{word}`")), "findings.md does not explain {word}");
         let portuguese = testkit::documents::read("crates/api/src/page/portuguese.js");
         assert!(

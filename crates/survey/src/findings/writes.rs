@@ -229,7 +229,7 @@ impl ClusterView<'_> {
         names.into_iter().filter_map(|name| self.node_named(name)).collect()
     }
 
-    fn journals_full_finding(&self) -> Finding {
+    pub(super) fn journals_full_finding(&self) -> Finding {
         let lagging = self.lagging_learners();
         let reason = describe_problems(&lagging, ("is behind", "are behind"));
         let reason = if reason.is_empty() { "learners were away".to_owned() } else { reason };
@@ -267,6 +267,12 @@ impl ClusterView<'_> {
             0 | 1 => ("a learner".to_owned(), "it"),
             lacking => (format!("{lacking} learners"), "them"),
         };
+        if self.running_controller().is_some() {
+            return format!(
+                "{start}. Or add {learners} to `nodes:` with `kubectl -n paxos edit configmap \
+                 paxos-config`, and the controller starts {them}."
+            );
+        }
         format!(
             "{start}. Or add {learners} to `nodes:` in the configuration, and start {them}. On \
              Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh {}`.",

@@ -61,7 +61,7 @@ fn loaded_or_last_good_config(
     let Ok(running) = Config::parse(file.display().to_string(), text, env) else { return loaded };
     REJECTED_FILE_WARNING_ONCE.call_once(|| {
         let advice = if has_copy_with_local_node(env) {
-            "If they restart, they use the accepted copy. Correct the file"
+            "They also have an accepted copy for a restart. Correct the file"
         } else {
             "Correct the file before they restart"
         };
