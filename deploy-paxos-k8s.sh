@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Makes Kubernetes run the cluster of config/cluster.yaml. It writes the manifests, builds the image
 # if the sources have changed, starts new nodes, updates the others in turn, and stops removed ones.
+# This script prepares the image and the manifests. `paxosd deploy-steps` then decides on each step.
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -20,24 +21,15 @@ source "$root/scripts/lib/image.sh"
 source "$root/scripts/lib/manifests.sh"
 # shellcheck source=scripts/lib/volumes.sh
 source "$root/scripts/lib/volumes.sh"
-# shellcheck source=scripts/lib/plan.sh
-source "$root/scripts/lib/plan.sh"
-# shellcheck source=scripts/lib/refusals.sh
-source "$root/scripts/lib/refusals.sh"
-# shellcheck source=scripts/lib/apply.sh
-source "$root/scripts/lib/apply.sh"
-# shellcheck source=scripts/lib/turns.sh
-source "$root/scripts/lib/turns.sh"
-# shellcheck source=scripts/lib/edit.sh
-source "$root/scripts/lib/edit.sh"
+# shellcheck source=scripts/lib/steps.sh
+source "$root/scripts/lib/steps.sh"
 
 timeout_s=180
-at_once=
 dry_run=
 optimize=
 rebuild=
-lost=()
-confirmed=()
+# The options for `paxosd deploy-steps`.
+step_options=()
 
 while (($# > 0)); do
     case $1 in
@@ -47,17 +39,12 @@ while (($# > 0)); do
             ;;
         --image | --tag | --registry | --overlay) given[${1#--}]=$(value_of "$@") || exit; shift ;;
         --timeout) timeout_s=$(number_of "$@") || exit; shift ;;
-        --without)
+        --without | --remove)
             name=$(value_of "$@") || exit
-            lost+=("$name")
+            step_options+=("$1=$name")
             shift
             ;;
-        --remove)
-            name=$(value_of "$@") || exit
-            confirmed+=("$name")
-            shift
-            ;;
-        --at-once) at_once=yes ;;
+        --at-once | --no-controller) step_options+=("$1") ;;
         --dry-run) dry_run=yes ;;
         --optimize) optimize=yes ;;
         --rebuild) rebuild=yes ;;
@@ -74,7 +61,7 @@ choose_image
 
 errors=$(mktemp)
 work=$(mktemp -d)
-trap 'put_back_manifests; rm -rf -- "$errors" "$work"' EXIT
+trap 'release_lease; put_back_manifests; rm -rf -- "$errors" "$work"' EXIT
 target=k8s
 step=0
 
@@ -145,54 +132,41 @@ confirm_cluster() {
     fi
 }
 
+# prepare_change: the plan has been shown, and nothing has changed so far.
+prepare_change() {
+    confirm_cluster
+    find_earlier_options
+    keep_manifests
+    heading step_build
+    provide_image
+    heading step_apply
+}
+
+# show_result SCHEME NAME...: these removed nodes have left their volumes.
+show_result() {
+    scheme=$1
+    shift
+    printf '\n'
+    kubectl get pods -n "$namespace" -o wide
+    printf '\n'
+    show_urls
+    [[ $namespace == "${PAXOS_NAMESPACE:-paxos}" ]] || say name_namespace "$namespace"
+    say deploy_next
+    if (($# > 0)); then
+        say volumes_stay
+        printf '  %s\n' "$(deleting_command "$@")"
+    fi
+    # The first warning has scrolled away by now.
+    warn_if_open
+}
+
 heading step_check
 check_tools
 name_sources
 find_program
 follow_file
-read_manifests
+render_overlay
 put_back_manifests
 warn_if_open
-if ! look_at_pods || ! look_at_images; then fail 3 kubernetes_silent "$(last_error)"; fi
-leave_out_lost
-heading step_plan
-make_plan
-show_plan
-if [[ -n $dry_run ]]; then
-    say dry_run_ends
-    exit
-fi
-confirm_cluster
-find_earlier_options
-keep_manifests
-heading step_build
-provide_image
-heading step_apply
-apply_first
-update_ready "${well[@]}"
-for name in "${nodes[@]}"; do
-    is_left_out "$name" || note_image "$name"
-done
-if [[ -n $configuration ]]; then
-    apply "$configuration"
-    hurry_pods
-fi
-if [[ -n $digest ]]; then
-    restart_outdated
-    wait_for_members
-    stop_removed
-    note_nodes "${listed[@]}"
-fi
-((${#listed[@]} == 0)) || note_file
-wait_for_leader
-[[ ! -s $work/cluster.yaml ]] || note paxosd-earlier ''
-
-printf '\n'
-kubectl get pods -n "$namespace" -o wide
-printf '\n'
-show_urls
-[[ $namespace == "${PAXOS_NAMESPACE:-paxos}" ]] || say name_namespace "$namespace"
-say deploy_next
-name_old_volumes
-# The first warning has scrolled away by now.
-warn_if_open
+serve_steps --namespace="$namespace" --overlay="$overlay" ${given[overlay]:+--overlay-named} \
+    --timeout="$timeout_s" ${dry_run:+--dry-run} "${step_options[@]}"

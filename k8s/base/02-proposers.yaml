@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 4ea12619
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 4b48c1eb
 # The proposers: one of them leads, and puts the commands in order. They keep nothing on disk.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -52,6 +52,9 @@ metadata:
   labels:
     app: proposer1
     role: proposer
+  annotations:
+    # The controller copies, restarts and deletes only the Deployments with this mark.
+    paxosd-generated: "true"
 spec:
   replicas: 1
   # Never two pods of one identity: the old one ends before the new one starts.
@@ -96,6 +99,8 @@ spec:
               value: proposer
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 3001
@@ -156,10 +161,20 @@ spec:
             - name: config
               mountPath: /etc/paxosd
               readOnly: true
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: paxos-config
+        # The last accepted file, from which the node starts if the ConfigMap has a mistake, and the
+        # controller's report. Neither has to exist.
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -190,6 +205,8 @@ metadata:
   labels:
     app: proposer2
     role: proposer
+  annotations:
+    paxosd-generated: "true"
 spec:
   replicas: 1
   strategy:
@@ -228,6 +245,8 @@ spec:
               value: proposer
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 3002
@@ -275,10 +294,18 @@ spec:
             - name: config
               mountPath: /etc/paxosd
               readOnly: true
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: paxos-config
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -309,6 +336,8 @@ metadata:
   labels:
     app: proposer3
     role: proposer
+  annotations:
+    paxosd-generated: "true"
 spec:
   replicas: 1
   strategy:
@@ -347,6 +376,8 @@ spec:
               value: proposer
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 3003
@@ -394,7 +425,15 @@ spec:
             - name: config
               mountPath: /etc/paxosd
               readOnly: true
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: paxos-config
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 792168a7
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: e2bd1140
 # The acceptors: their votes decide, and their volumes are the memory of the cluster.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -29,6 +29,10 @@ metadata:
   labels:
     app: acceptor1
     role: acceptor
+  annotations:
+    # A GitOps tool must not delete a member. The controller stops it when the members have changed.
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   # The name by which the others find this node, also before it is ready: it becomes ready only
   # once they have spoken to it.
@@ -54,6 +58,10 @@ metadata:
   labels:
     app: acceptor1
     role: acceptor
+  annotations:
+    # A GitOps tool must never delete the data, which may be the last copy.
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -70,6 +78,11 @@ metadata:
   labels:
     app: acceptor1
     role: acceptor
+  annotations:
+    # The controller copies, restarts and deletes only the Deployments with this mark.
+    paxosd-generated: "true"
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   # Never two pods of one identity: the old one ends before the new one starts.
@@ -132,6 +145,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 4001
@@ -187,6 +202,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -194,6 +212,13 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: acceptor1-data
+        # The last accepted file, from which the node starts if the ConfigMap has a mistake, and the
+        # controller's report. Neither has to exist.
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -203,6 +228,9 @@ metadata:
   labels:
     app: acceptor2
     role: acceptor
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -224,6 +252,9 @@ metadata:
   labels:
     app: acceptor2
     role: acceptor
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -239,6 +270,10 @@ metadata:
   labels:
     app: acceptor2
     role: acceptor
+  annotations:
+    paxosd-generated: "true"
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   strategy:
@@ -291,6 +326,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 4002
@@ -336,6 +373,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -343,6 +383,11 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: acceptor2-data
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -352,6 +397,9 @@ metadata:
   labels:
     app: acceptor3
     role: acceptor
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -373,6 +421,9 @@ metadata:
   labels:
     app: acceptor3
     role: acceptor
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -388,6 +439,10 @@ metadata:
   labels:
     app: acceptor3
     role: acceptor
+  annotations:
+    paxosd-generated: "true"
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   strategy:
@@ -440,6 +495,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 4003
@@ -485,6 +542,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -492,3 +552,8 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: acceptor3-data
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: cc5db22a
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 1f829033
 # The learners: each keeps all values in order on its volume, and serves reads.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -29,6 +29,10 @@ metadata:
   labels:
     app: learner1
     role: learner
+  annotations:
+    # A GitOps tool must not delete a member. The controller stops it when the members have changed.
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   # The name by which the others find this node, also before it is ready: it becomes ready only
   # once they have spoken to it.
@@ -54,6 +58,10 @@ metadata:
   labels:
     app: learner1
     role: learner
+  annotations:
+    # A GitOps tool must never delete the data, which may be the last copy.
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -71,6 +79,11 @@ metadata:
   labels:
     app: learner1
     role: learner
+  annotations:
+    # The controller copies, restarts and deletes only the Deployments with this mark.
+    paxosd-generated: "true"
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   # Never two pods of one identity: the old one ends before the new one starts.
@@ -123,6 +136,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 5001
@@ -185,6 +200,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -192,6 +210,13 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: learner1-data
+        # The last accepted file, from which the node starts if the ConfigMap has a mistake, and the
+        # controller's report. Neither has to exist.
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -201,6 +226,9 @@ metadata:
   labels:
     app: learner2
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -222,6 +250,9 @@ metadata:
   labels:
     app: learner2
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -237,6 +268,10 @@ metadata:
   labels:
     app: learner2
     role: learner
+  annotations:
+    paxosd-generated: "true"
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   strategy:
@@ -280,6 +315,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 5002
@@ -329,6 +366,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -336,3 +376,8 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: learner2-data
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: fc6b5bb7
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: b0665c67
 # The clients: they take the requests of callers. They keep nothing on disk.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -52,6 +52,9 @@ metadata:
   labels:
     app: client1
     role: client
+  annotations:
+    # The controller copies, restarts and deletes only the Deployments with this mark.
+    paxosd-generated: "true"
 spec:
   replicas: 1
   # Never two pods of one identity: the old one ends before the new one starts.
@@ -96,6 +99,8 @@ spec:
               value: client
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 6001
@@ -156,10 +161,20 @@ spec:
             - name: config
               mountPath: /etc/paxosd
               readOnly: true
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: paxos-config
+        # The last accepted file, from which the node starts if the ConfigMap has a mistake, and the
+        # controller's report. Neither has to exist.
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}
 ---
 apiVersion: v1
 kind: Service
@@ -190,6 +205,8 @@ metadata:
   labels:
     app: client2
     role: client
+  annotations:
+    paxosd-generated: "true"
 spec:
   replicas: 1
   strategy:
@@ -228,6 +245,8 @@ spec:
               value: client
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 6002
@@ -275,7 +294,15 @@ spec:
             - name: config
               mountPath: /etc/paxosd
               readOnly: true
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: paxos-config
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

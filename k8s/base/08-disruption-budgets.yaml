@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: fc800260
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 334908de
 ---
 # What a drained machine may not take away at once.
 apiVersion: policy/v1
@@ -7,6 +7,7 @@ metadata:
   name: proposers
   namespace: paxos
 spec:
+  # This is 0 if no pod could ever be spared, because the budget would then block every drain.
   minAvailable: 1
   selector:
     matchLabels:
@@ -19,7 +20,8 @@ metadata:
   name: acceptors
   namespace: paxos
 spec:
-  # Kubernetes rounds up, so this is a majority of any number of acceptors.
+  # Kubernetes rounds up, so 51% is a majority of any number of acceptors.
+  # This is 0 if no pod could ever be spared, because the budget would then block every drain.
   minAvailable: "51%"
   selector:
     matchLabels:
@@ -32,6 +34,7 @@ metadata:
   name: learners
   namespace: paxos
 spec:
+  # This is 0 if no pod could ever be spared, because the budget would then block every drain.
   minAvailable: 1
   selector:
     matchLabels:
@@ -44,6 +47,7 @@ metadata:
   name: clients
   namespace: paxos
 spec:
+  # This is 0 if no pod could ever be spared, because the budget would then block every drain.
   minAvailable: 1
   selector:
     matchLabels:

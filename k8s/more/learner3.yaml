@@ -9,6 +9,9 @@ metadata:
   labels:
     app: learner3
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -30,6 +33,9 @@ metadata:
   labels:
     app: learner3
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -45,6 +51,9 @@ metadata:
   labels:
     app: learner3
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   replicas: 1
   strategy:
@@ -88,6 +97,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: 5003
@@ -138,6 +149,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/paxosd
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -145,3 +159,8 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: learner3-data
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

@@ -3,12 +3,14 @@
 
 # What .dockerignore lets into a build. Cargo.lock stands for vendor/ and for the other crates.
 sources=(Dockerfile Cargo.{toml,lock} src scripts/{optimize,strip}.sh dist/paxosd
-    crates/{core,client,config,storage,etcd,http,survey,node,api,cli}/{Cargo.toml,src})
+    crates/{core,client,config,storage,etcd,http,survey,kubernetes,node,api,cli}/{Cargo.toml,src})
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4
 is_built=
 # The image that each Deployment was seen to run with, and its sources, as we noted at it.
 declare -A image_of=() source_of=()
+# The Deployments of the manifests that exist, and are not left out.
+declare -a existing=()
 
 # look_at_images: what we noted. No image has an empty name, so one that was never noted differs.
 look_at_images() {
@@ -28,6 +30,31 @@ note_image() {
     image_of[$1]=$image_id source_of[$1]=$source_id
     kubectl annotate -n "$namespace" "deployment/$1" "paxosd-image=$image_id" \
         "paxosd-source=$source_id" --overwrite >/dev/null
+}
+
+# forget_image NAME: if it does not come back, no later run may think that it has the old image.
+forget_image() {
+    kubectl annotate -n "$namespace" "deployment/$1" paxosd-image=unknown paxosd-source=unknown \
+        --overwrite >/dev/null
+}
+
+# nodes_with_other_image NAME...: prints those that were not seen to run the image `image_id`.
+nodes_with_other_image() {
+    local name
+    for name in "$@"; do [[ ${image_of[$name]-} == "$image_id" ]] || printf '%s\n' "$name"; done
+}
+
+print_image_id() { printf '%s' "$image_id"; }
+
+# examine_image NAME...: these nodes exist. Sets `image_id` as far as it is known without a build.
+# Other sources must not replace a version in a registry unasked.
+examine_image() {
+    existing=("$@")
+    if ! look_at_pods || ! look_at_images; then fail 3 kubernetes_silent "$(last_error)"; fi
+    if recalls_image && [[ -z ${given[tag]-} && $tag != latest ]] && ! runs_these_sources; then
+        fail 4 name_a_tag "$reference"
+    fi
+    runs_these_sources || find_image || image_id=unbuilt
 }
 
 # find_sources TEST...: applies these tests of `find` to the sources that exist.
@@ -106,8 +133,7 @@ load_into_minikube() {
 # runs_these_sources: all nodes that exist run one image of them. Sets `image_id` to that.
 runs_these_sources() {
     local name first=
-    for name in "${nodes[@]}"; do
-        if ! is_there "$name" || is_left_out "$name"; then continue; fi
+    for name in "${existing[@]}"; do
         first=${first:-$name}
         is_current "${source_of[$name]-}" && [[ ${image_of[$name]} == "${image_of[$first]}" &&
             ${waits_of[$name]-} != *Image* ]] || return 1
@@ -137,7 +163,7 @@ provide_image() {
 
 # find_program: sets `bin` to a paxosd that is as new as the sources, or else builds the image.
 find_program() {
-    if find_binary && "$bin" diff --objects --help >/dev/null 2>&1; then
+    if find_binary && "$bin" deploy-steps --help >/dev/null 2>&1; then
         [[ $bin == /* ]] || bin=$PWD/$bin
         [[ -n $(find_sources -path '*src/*' -newer "$bin") ]] || return 0
     fi
@@ -158,3 +184,9 @@ program() (
     docker cp . "$container:/files" >/dev/null && docker start --attach "$container" &&
         docker cp "$container:/files/." . >/dev/null
 )
+
+# run_planner OPTION...: runs `paxosd deploy-steps`, which needs only its standard input and output.
+run_planner() {
+    [[ -z $bin ]] || exec "$bin" deploy-steps "$@"
+    exec docker run --rm --interactive --network none --no-healthcheck "$reference" deploy-steps "$@"
+}

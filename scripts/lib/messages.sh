@@ -213,7 +213,6 @@ A seguir:
   kubectl port-forward -n %s service/client1 6001:6001'
 message pod_ready 'ready' 'pronto'
 message pod_scaled_down 'scaled to 0' 'escalado para 0'
-message pod_left_out 'left out' 'deixado de fora'
 message pod_none 'no pod yet' 'ainda sem pod'
 message pods_not_ready 'some pods are not ready' 'alguns pods não estão prontos'
 message pods_events '  all events: kubectl get events -n %s --sort-by=.lastTimestamp' \
@@ -330,11 +329,40 @@ and call %s://localhost:6001.' \
 e chame %s://localhost:6001.'
 message nothing_changed 'the cluster was not changed' 'o cluster não foi alterado'
 message added_by_hand 'the running ConfigMap has nodes that this script did not deploy: %s. The cluster was not changed.
-  To keep them:    add them to config/cluster.yaml
+  To keep them:    fetch the running file, and repeat your edit in it:
+    %s
   To remove them:  run this again with %s' \
     'o ConfigMap em uso tem nós que este script não implantou: %s. O cluster não foi alterado.
-  Para mantê-los:   adicione-os a config/cluster.yaml
+  Para mantê-los:   baixe o arquivo em uso e repita a sua edição nele:
+    %s
   Para removê-los:  execute de novo com %s'
+message live_edit 'warning: somebody has edited the ConfigMap since the last deployment, and config/cluster.yaml would replace that edit. To keep it, fetch the running file first:
+  %s' \
+    'aviso: alguém editou o ConfigMap depois da última implantação, e config/cluster.yaml substituiria essa edição. Para mantê-la, baixe antes o arquivo em uso:
+  %s'
+message edited_meanwhile 'somebody has edited the ConfigMap during this run. Run this again to see the new plan.' \
+    'alguém editou o ConfigMap durante esta execução. Execute de novo para ver o novo plano.'
+message deleted_meanwhile 'somebody has deleted the Deployment %s during this run. Run this again to create it.' \
+    'alguém apagou o Deployment %s durante esta execução. Execute de novo para criá-lo.'
+message file_refused_by_nodes 'the nodes would refuse this file:
+%s' 'os nós recusariam este arquivo:
+%s'
+message unreadable_objects 'cannot read what kubectl has printed: %s' \
+    'não foi possível ler a saída do kubectl: %s'
+message planner_ended 'paxosd deploy-steps has ended before the last step. Run this again.' \
+    'paxosd deploy-steps terminou antes do último passo. Execute de novo.'
+message lease_held 'waiting until this program has finished its change: %s' \
+    'esperando até este programa terminar a sua alteração: %s'
+message lease_stays_held 'another program is still changing the cluster, so this run changed nothing. Run this again later.' \
+    'outro programa ainda está alterando o cluster, então esta execução não alterou nada. Execute de novo mais tarde.'
+message no_lease 'the controller cannot be paused, so the cluster was not changed: %s' \
+    'não foi possível pausar o controlador, então o cluster não foi alterado: %s'
+message lease_lost 'the controller is no longer paused, so this run stops. Run this again. The error was: %s' \
+    'o controlador não está mais pausado, então esta execução para. Execute de novo. O erro foi: %s'
+message no_controller 'warning: the controller could not be installed or updated, so change the cluster only with this script: %s' \
+    'aviso: não foi possível instalar ou atualizar o controlador, então altere o cluster apenas com este script: %s'
+message controller_follows 'the controller follows each edit: kubectl edit configmap paxos-config -n %s' \
+    'o controlador segue cada edição: kubectl edit configmap paxos-config -n %s'
 message still_in_overlay 'the file no longer lists %s; remove it from the overlay %s too' \
     'o arquivo não lista mais %s; remova-o também do overlay %s'
 message old_volume 'the new node %s needs an empty volume, but an old one exists. If "paxosd members" does not list the node, delete it:
@@ -707,6 +735,7 @@ message help_deploy 'Usage: ./deploy-paxos-k8s.sh [OPTION]...
 Runs the cluster of config/cluster.yaml on Kubernetes. Run it again after an
 edit: it starts new nodes, updates the others one by one, and then stops removed
 nodes. It deletes no volume, and builds the image only if the sources changed.
+It also installs the controller, which follows edits of the ConfigMap.
 The cluster records its overlay, and its registry with the image there. Later
 runs use them as defaults.
 
@@ -726,6 +755,7 @@ runs use them as defaults.
                     serves nobody meanwhile
   --remove NAME     remove this node, although somebody added it to the running
                     ConfigMap by hand; may be given again
+  --no-controller   do not install the controller; one that exists is updated
   --optimize        build a faster program, in more than twice the time
   --rebuild         build the image although the sources have not changed
   -h, --help        show this text
@@ -741,6 +771,7 @@ Needs docker and kubectl, and minikube unless --registry is given.' \
 Executa no Kubernetes o cluster de config/cluster.yaml. Execute de novo após uma
 edição: ele inicia os nós novos, atualiza os outros um a um e depois para os
 removidos. Não apaga volumes, e só constrói a imagem se o código mudou.
+Também instala o controlador, que segue as edições do ConfigMap.
 O cluster registra o seu overlay, e o seu registry com a imagem de lá. As
 próximas execuções os usam como padrão.
 
@@ -760,6 +791,7 @@ próximas execuções os usam como padrão.
                     cluster não atende ninguém enquanto isso
   --remove NOME     remove este nó, embora alguém o tenha adicionado à mão ao
                     ConfigMap em uso; pode ser repetida
+  --no-controller   não instala o controlador; um que já exista é atualizado
   --optimize        constrói um programa mais rápido, em mais do dobro do tempo
   --rebuild         constrói a imagem mesmo sem mudança no código
   -h, --help        mostra este texto

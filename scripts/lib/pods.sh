@@ -14,9 +14,9 @@ pod_fields+='|{.status.containerStatuses[0].state.waiting.reason}'
 pod_fields+='|{.status.conditions[?(@.type=="PodScheduled")].reason}{"\n"}{end}'
 
 declare -a deployments=()
-declare -A wanted_of=() ready_of=() pod_of=() waits_of=() why_of=() left_out=()
+declare -A wanted_of=() ready_of=() pod_of=() waits_of=() why_of=()
 
-# look_at_pods: sets the variables above, except the last two. Fails if kubectl does.
+# look_at_pods: sets the variables above, except the last one. Fails if kubectl does.
 look_at_pods() {
     local listing name want ready generation seen new all pod phase waiting scheduling
     listing=$(kubectl get deployments -n "$namespace" --request-timeout=10s \
@@ -48,10 +48,8 @@ is_ready() { ((wanted_of[$1] > 0 && ready_of[$1] >= wanted_of[$1])); }
 # is_scaled_down NAME: the node was stopped on purpose.
 is_scaled_down() { [[ ${wanted_of[$1]:-} == 0 ]]; }
 
-is_left_out() { [[ -n ${left_out[$1]:-} ]]; }
-
 # is_settled NAME: there is nothing to wait for.
-is_settled() { is_ready "$1" || is_scaled_down "$1" || is_left_out "$1"; }
+is_settled() { is_ready "$1" || is_scaled_down "$1"; }
 
 # all_settled NAME...: none of them is waited for, and there is at least one.
 all_settled() {
@@ -142,9 +140,7 @@ find_why() {
 
 # state_of_pod NAME: its state in a word or two.
 state_of_pod() {
-    if is_left_out "$1"; then
-        text pod_left_out
-    elif is_ready "$1"; then
+    if is_ready "$1"; then
         text pod_ready
     elif is_scaled_down "$1"; then
         text pod_scaled_down
@@ -161,7 +157,7 @@ checklist() {
     local name mark tone fitted line
     for name in "$@"; do
         mark=… tone=$yellow
-        if is_left_out "$name" || is_scaled_down "$name"; then
+        if is_scaled_down "$name"; then
             mark=-
         elif is_ready "$name"; then
             mark=✓ tone=$green
@@ -228,11 +224,13 @@ pod_advice() {
     esac
 }
 
-# pods_trouble: the nodes that are not ready, with the reasons and the commands that tell more.
+# pods_trouble [NAME...]: the nodes that are not ready, among all or among the named ones, with the
+# reasons and the commands that tell more.
 pods_trouble() {
     local name
+    (($# > 0)) || set -- "${deployments[@]}"
     warn pods_not_ready
-    for name in "${deployments[@]}"; do
+    for name in "$@"; do
         is_settled "$name" || {
             say why_reason "$name" "$(state_of_pod "$name")"
             pod_advice "$name"

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::error::{ConfigError, Location};
 use super::locate::{KeyPath, locate};
+use super::schema::Config;
 
 /// The text of the configuration file, and the environment variables that overrode its values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -31,5 +32,24 @@ impl SourceText {
     /// Builds an error for the setting `path`, with its location.
     pub(super) fn error(&self, path: &KeyPath, message: String) -> ConfigError {
         ConfigError { place: self.location(path), key: path.to_string(), message }
+    }
+}
+
+impl Config {
+    /// Builds an error with the location of the setting `key`, such as `keys.max_bytes`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn error_at_setting(&self, key: &str, message: &str) -> ConfigError {
+        let path = key.split('.').fold(KeyPath::default(), |path, key| path.key(key));
+        self.source.error(&path, message.to_owned())
+    }
+
+    /// Builds an error with the location of the node `name`, or of the list if it lacks that node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn error_at_node(&self, name: &str, message: &str) -> ConfigError {
+        let position = self.nodes.iter().position(|node| node.name == name);
+        let path = position.map_or_else(|| self.node_list_path(), |it| self.node_path(it));
+        self.source.error(&path, message.to_owned())
     }
 }

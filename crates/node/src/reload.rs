@@ -13,6 +13,7 @@
 //! gossip knows nothing just after all nodes have restarted.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use paxosd_config::{
@@ -91,6 +92,7 @@ enum Change {
 pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let running = shared.config();
+    shared.accepted_file.store(running.digest(), Ordering::Release);
     let last_text = (!running.is_accepted_copy()).then(|| Ok(running.text().to_owned()));
     shared.config_refusal.send_replace(running.refusal_of_normal_file().map(str::to_owned));
     shared.metrics.controller().set_runs_from_copy(running.is_accepted_copy());
@@ -321,6 +323,7 @@ impl ConfigWatcher {
         let is_usable = self.check_usable(&followed.config, &me, known).await;
         if is_usable {
             self.apply(followed);
+            self.shared.accepted_file.store(new.digest(), Ordering::Release);
         }
         is_usable
     }

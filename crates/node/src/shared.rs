@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -96,6 +97,10 @@ pub struct Shared {
     /// Why this node has rejected the configuration file, or `None` if it has accepted the file.
     #[doc(hidden)]
     pub config_refusal: watch::Sender<Option<String>>,
+    /// The digest of the last configuration file that this node has accepted. That differs from the
+    /// running configuration while all changes of the file wait for a restart.
+    #[doc(hidden)]
+    pub accepted_file: AtomicU64,
     /// The report of the Kubernetes controller, if this node has one.
     #[doc(hidden)]
     pub controller_report: watch::Sender<Option<paxosd_survey::ControllerReport>>,

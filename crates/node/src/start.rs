@@ -1,5 +1,6 @@
 //! Starts and stops one node, without its ports: its roles, gossip and links.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -158,6 +159,7 @@ impl PreparedNode {
             restore_notes: OnceLock::new(),
             rejected_listing_without_me: watch::Sender::new(None),
             config_refusal: watch::Sender::new(None),
+            accepted_file: AtomicU64::new(0),
             controller_report: watch::Sender::new(None),
             other_cluster_name: Mutex::default(),
             member_table,

@@ -36,6 +36,9 @@ pub struct Brief {
     pub counted_learners: Option<Vec<u64>>,
     /// Why the node refuses its configuration file. Older nodes do not send this.
     pub config_refusal: Option<String>,
+    /// The digest of the last file that the node has accepted, even if all its changes wait for a
+    /// restart. Older nodes do not send this.
+    pub accepted_file: Option<String>,
     /// Whether the node runs from an accepted copy, because it could not use its file at its start.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub runs_from_copy: bool,

@@ -6,8 +6,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders in `crates/` that the binary is made of, the lowest layer first.
-pub const LAYERS: [&str; 10] =
-    ["core", "client", "config", "storage", "etcd", "http", "survey", "node", "api", "cli"];
+pub const LAYERS: [&str; 11] = [
+    "core",
+    "client",
+    "config",
+    "storage",
+    "etcd",
+    "http",
+    "survey",
+    "kubernetes",
+    "node",
+    "api",
+    "cli",
+];
 
 /// The folders with the sources of the binary.
 pub fn source_folders() -> impl Iterator<Item = String> {

@@ -1,6 +1,7 @@
 //! Serves the short forms of `/view-logs`, for tools that poll the status of the cluster. These
 //! tools query all nodes every second, so the responses must be cheap to build.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::{Response, StatusCode};
@@ -146,6 +147,7 @@ impl AdminService {
             format_version_allowed: Some(format::allowed_by(&shared.config()).get()),
             has_etcd_flags: Some(shared.config().is_from_flags()),
             config_refusal,
+            accepted_file: Some(format!("{:016x}", shared.accepted_file.load(Ordering::Acquire))),
             runs_from_copy: shared.config().is_accepted_copy(),
             controller,
             file: pending_edit,

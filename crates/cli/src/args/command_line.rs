@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use paxosd_config::Unit;
 
+use super::kubernetes::{ControllerArgs, DeployStepsArgs};
 use super::manual::{CompletionsArgs, ManArgs};
 use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
@@ -302,6 +303,17 @@ pub(crate) enum AnySubcommand {
     /// Write the Kubernetes manifests for a configuration.
     #[command(after_help = example!("paxosd manifests    # from config/cluster.yaml, into k8s/"))]
     Manifests(ManifestsArgs),
+    /// Make Kubernetes follow each edit of the nodes' configuration.
+    ///
+    /// It runs in a pod beside the nodes, where `deploy-paxos-k8s.sh` installs it. It checks each
+    /// edit of `paxos-config`, creates and stops nodes, and restarts those whose settings need it.
+    #[command(after_help = example!("paxosd controller    # in the pod of k8s/controller"))]
+    Controller(ControllerArgs),
+    /// Decide on the steps of `deploy-paxos-k8s.sh`, which runs this as a coprocess.
+    #[command(hide = true, after_help = example!(
+        "paxosd deploy-steps --namespace paxos --overlay minikube --timeout 180"
+    ))]
+    DeploySteps(DeployStepsArgs),
     /// Add, list and revoke the callers of a running cluster.
     ///
     /// It needs `api.users: true`, which `paxosd init` writes, and the permission to administer.

@@ -8,7 +8,7 @@ use crate::output;
 
 /// The headings in `paxosd --help`, each with the subcommands that are listed below it.
 const SUBCOMMAND_GROUPS: &[(&str, &[&str])] = &[
-    ("Run nodes", &["dev", "run", "etcd"]),
+    ("Run nodes", &["dev", "run", "etcd", "controller"]),
     ("Use the data", &["keys", "txn", "send", "read", "events", "lock", "locks", "leases"]),
     ("Look at a cluster", &["status", "why", "health", "logs", "get", "bench"]),
     ("Set up and change", &["init", "check", "diff", "manifests", "members", "completions"]),

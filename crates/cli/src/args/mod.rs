@@ -35,6 +35,7 @@ mod data;
 mod groups;
 mod init;
 mod keys;
+pub(crate) mod kubernetes;
 mod lock;
 pub(crate) mod manual;
 mod released;

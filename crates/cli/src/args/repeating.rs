@@ -29,7 +29,9 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         ("recover", _) => "Safe: it refuses a directory that has data.",
         ("token", _) => "Each run can make another token.",
         ("certs", _) => "Each run can make new certificates.",
-        ("dev" | "run" | "etcd", "") | ("archive", "run") => "Safe once the first run has ended.",
+        ("dev" | "run" | "etcd" | "controller", "") | ("archive", "run") => {
+            "Safe once the first run has ended."
+        }
         ("keys" | "leases" | "users" | "archive" | "", "") => return None,
         ("keys", "get" | "list" | "watch" | "export" | "usage" | "history")
         | ("leases" | "users", "list" | "show")

@@ -54,6 +54,7 @@ fn the_lower_crates_stay_apart() {
         ("etcd", "core"),
         ("http", "core"),
         ("survey", "core config http"),
+        ("kubernetes", "core config http survey"),
     ] {
         let manifest = read(&format!("crates/{layer}/Cargo.toml"));
         let used = LAYERS.into_iter().filter(|it| manifest.contains(&format!("\npaxosd-{it}")));

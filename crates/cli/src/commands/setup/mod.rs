@@ -2,6 +2,7 @@
 
 pub(super) mod check;
 pub(super) mod completions;
+pub(super) mod deploy_steps;
 pub(super) mod diff;
 pub(super) mod init;
 pub(super) mod man;

@@ -5,10 +5,10 @@
 mod render;
 
 use std::fs;
-use std::net::IpAddr;
 use std::path::Path;
 
-use paxosd_config::{Config, Env, NodeConfig};
+use paxosd_config::{Config, Env};
+use paxosd_kubernetes::limits::incompatibilities;
 
 use crate::args::ManifestsArgs;
 use crate::connect::config::no_such_node_message;
@@ -19,14 +19,6 @@ use crate::output::exit::{Exit, Failure};
 const GENERATED_HEADER_PREFIX: &str =
     "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
 
-/// The maximum length of a node's name. Kubernetes allows 63 characters, and the name of the node's
-/// `PersistentVolumeClaim` appends `-data`.
-const NODE_NAME_CHARS_MAX: usize = 58;
-
-/// Kubernetes reads these words as booleans or null.
-const YAML_RESERVED_WORDS: [&str; 9] =
-    ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
-
 /// Writes the files that are out of date, and prints their paths. If any of them was edited by
 /// hand, writes none.
 pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> {
@@ -34,7 +26,8 @@ pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
     if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
         return Err(Failure::new(Exit::Usage, no_such_node_message(&config, name)));
     }
-    let problems = kubernetes_incompatibilities(&config);
+    let problems: Vec<String> =
+        incompatibilities(&config).into_iter().map(|error| error.message).collect();
     if !problems.is_empty() {
         let title = format!("{} cannot run on Kubernetes:", args.config.display());
         return Err(Failure::new(Exit::Error, problems.join("\n  ")).with_headline(&title));
@@ -84,41 +77,5 @@ fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
             Err(Failure::new(Exit::Refused, message)
                 .hint("move your changes into a patch of your overlay, and delete the file"))
         }
-    }
-}
-
-/// Returns a message for each setting that is valid on plain machines, but would not work in these
-/// pods.
-fn kubernetes_incompatibilities(config: &Config) -> Vec<String> {
-    if !config.machines.is_empty() {
-        return vec!["these manifests need `nodes`; for `machines`, use the Helm chart".to_owned()];
-    }
-    let mut problems: Vec<String> = config.nodes.iter().filter_map(node_incompatibility).collect();
-    if config.name.is_some() {
-        problems.push("remove `name`: all pods share this file".to_owned());
-    }
-    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    if !config.listen_address.as_deref().is_none_or(is_any) {
-        problems.push("remove `listen_address`: each pod has its own address".to_owned());
-    }
-    problems
-}
-
-/// Returns a message if the node's name or host would not work in Kubernetes.
-fn node_incompatibility(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
-    let is_reserved = YAML_RESERVED_WORDS.contains(&name.as_str())
-        || ["-services", "-external"].iter().any(|end| name.ends_with(end))
-        || ["archive", "backup", "restore"].contains(&name.as_str());
-    if is_reserved {
-        Some(format!("{name}: this name is reserved; choose another"))
-    } else if name.len() > NODE_NAME_CHARS_MAX || !name.starts_with(char::is_alphabetic) {
-        Some(format!(
-            "{name}: begin the name with a letter, and use at most {NODE_NAME_CHARS_MAX} \
-             characters"
-        ))
-    } else if host.split('.').next() != Some(name) {
-        Some(format!("{name}: write `host: {name}`, the name of its Service, and not `{host}`"))
-    } else {
-        None
     }
 }

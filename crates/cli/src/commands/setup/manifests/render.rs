@@ -7,6 +7,7 @@ use std::fmt::Display;
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::types::Role;
+use paxosd_kubernetes::limits::disruption_budget;
 
 use crate::output::exit::{Exit, Failure};
 
@@ -72,8 +73,11 @@ pub(super) fn render_manifest_files(config: &Config, except: &[String]) -> Vec<(
             &[("api_node_port", &api), ("monitor_node_port", &monitor)],
         ))
     });
-    let budgets =
-        ROLES.map(|role| fill_template_for_role(include_str!("templates/budget.yaml"), role));
+    let budgets = ROLES.map(|role| {
+        let available_min = disruption_budget(role, config.with_role(role).count());
+        let budget = fill_template_for_role(include_str!("templates/budget.yaml"), role);
+        fill_placeholders(&budget, &[("available_min", &available_min)])
+    });
     let tls = include_str!("templates/tls.yaml").to_owned()
         + &for_all(include_str!("templates/tls-node.yaml"));
     files.extend([

@@ -7,11 +7,10 @@ metadata:
   namespace: paxos
 spec:
 {{if acceptor}}
-  # Kubernetes rounds up, so this is a majority of any number of acceptors.
-  minAvailable: "51%"
-{{if proposer learner client}}
-  minAvailable: 1
+  # Kubernetes rounds up, so 51% is a majority of any number of acceptors.
 {{end}}
+  # This is 0 if no pod could ever be spared, because the budget would then block every drain.
+  minAvailable: {{available_min}}
   selector:
     matchLabels:
       role: {{role}}

@@ -7,6 +7,12 @@ metadata:
   labels:
     app: {{name}}
     role: {{role}}
+{{if acceptor learner}}
+  annotations:
+    # A GitOps tool must not delete a member. The controller stops it when the members have changed.
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+{{end}}
 spec:
   # The name by which the others find this node, also before it is ready: it becomes ready only
   # once they have spoken to it.
@@ -33,6 +39,10 @@ metadata:
   labels:
     app: {{name}}
     role: {{role}}
+  annotations:
+    # A GitOps tool must never delete the data, which may be the last copy.
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce
@@ -55,6 +65,13 @@ metadata:
   labels:
     app: {{name}}
     role: {{role}}
+  annotations:
+    # The controller copies, restarts and deletes only the Deployments with this mark.
+    paxosd-generated: "true"
+{{if acceptor learner}}
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+{{end}}
 spec:
   replicas: 1
   # Never two pods of one identity: the old one ends before the new one starts.
@@ -125,6 +142,8 @@ spec:
             - name: PAXOSD__DATA_DIR
               value: /var/lib/paxosd
 {{end}}
+            - name: PAXOSD_CONTROLLER_DIR
+              value: /etc/paxosd-controller
           ports:
             - name: api
               containerPort: {{api_port}}
@@ -210,6 +229,9 @@ spec:
             - name: data
               mountPath: /var/lib/paxosd
 {{end}}
+            - name: controller
+              mountPath: /etc/paxosd-controller
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -219,3 +241,10 @@ spec:
           persistentVolumeClaim:
             claimName: {{name}}-data
 {{end}}
+        # The last accepted file, from which the node starts if the ConfigMap has a mistake, and the
+        # controller's report. Neither has to exist.
+        - name: controller
+          projected:
+            sources:
+              - configMap: {name: paxos-accepted, optional: true}
+              - configMap: {name: paxos-controller, optional: true}

@@ -1,0 +1,224 @@
+//! Performs the decisions of the core.
+//!
+//! Each action can be repeated, and updates the ledger last. So after a crash, the core decides on
+//! the same action again, which then does what is left.
+
+use std::time::SystemTime;
+
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::rollout::{Action, Identity, Ledger, Names, Stage};
+use paxosd_core::types::Role;
+use serde_json::Value;
+
+use super::api::{Api, ApiError, Kind};
+use super::round::{RESTARTED_FOR_ANNOTATION, Round, is_generated};
+use super::routes;
+use super::template::{Disagreement, derive};
+use crate::join;
+use crate::json::{name_of, set};
+use crate::objects::{Objects, Pod};
+
+/// Why an action was not completed. The text is the reason in the report.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ActionError {
+    #[error("The controller {0}.")]
+    Api(#[from] ApiError),
+    #[error(
+        "{node} cannot be created, because {disagreement}. Make them equal, or add {node} with \
+         ./deploy-paxos-k8s.sh."
+    )]
+    Disagreement { node: String, disagreement: Disagreement },
+    #[error(
+        "{0} cannot be created, because no node of its role has a generated Deployment and a \
+         Service that could be copied. Add {0} with ./deploy-paxos-k8s.sh."
+    )]
+    NoOriginal(String),
+    #[error("{node} needs the Secret {secret}. {advice}")]
+    MissingSecret { node: String, secret: String, advice: String },
+    /// Several nodes cannot be created.
+    #[error("{}", join(.0.iter().map(ToString::to_string), "\n"))]
+    Several(Vec<ActionError>),
+}
+
+/// Performs `action`, on which the core has decided in `round`.
+pub(super) async fn perform(api: &Api, action: &Action, round: &Round) -> Result<(), ActionError> {
+    let Some(config) = round.config() else { return Ok(()) };
+    let actions = Actions { api, round, config };
+    match action {
+        Action::Accept(ledger) => Ok(actions.store(ledger).await?),
+        Action::Create(names) => actions.create_first(names).await,
+        Action::Restart(name) => Ok(actions.restart(name).await?),
+        Action::Stop(name) => Ok(actions.stop(name).await?),
+        Action::Report(_) => Ok(()),
+    }
+}
+
+/// What every action needs.
+struct Actions<'r> {
+    api: &'r Api,
+    round: &'r Round,
+    /// The file in the `ConfigMap`.
+    config: &'r Config,
+}
+
+impl Actions<'_> {
+    /// Stores the file as the accepted one, with `ledger`.
+    async fn store(&self, ledger: &Ledger) -> Result<(), ApiError> {
+        let object = self.round.accepted.updated(self.config, ledger, &self.round.env);
+        self.api.write(Kind::CONFIG_MAP, &object).await.map(drop)
+    }
+
+    fn ledger(&self) -> Ledger {
+        self.round.accepted.ledger.clone().unwrap_or_default()
+    }
+
+    /// Creates the first of the nodes `names` that can be created. One node at a time fits well
+    /// into the duration of the Lease.
+    async fn create_first(&self, names: &Names) -> Result<(), ActionError> {
+        let mut objects = self.round.objects.clone();
+        objects.extend(self.api.list(Kind::SERVICE, "role").await?);
+        let mut errors = Vec::new();
+        for node in self.config.nodes.iter().filter(|node| names.contains(&node.name)) {
+            match self.create(node, &objects).await {
+                Ok(()) => return Ok(()),
+                Err(ActionError::Api(error)) => return Err(error.into()),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(ActionError::Several(errors))
+    }
+
+    async fn create(&self, node: &NodeConfig, objects: &Objects) -> Result<(), ActionError> {
+        let mut ledger = self.ledger();
+        let planned = ledger.at_stage(Stage::Planned);
+        let is_sibling = |deployment: &&Value| {
+            is_generated(deployment)
+                && Pod::of(deployment).role() == node.role.as_str()
+                && !planned.contains(name_of(deployment))
+        };
+        let siblings: Vec<&str> =
+            objects.of_kind("Deployment").filter(is_sibling).map(name_of).collect();
+        // The Deployment is created last, so everything else exists if it does.
+        if objects.get("Deployment", &node.name).is_none() {
+            for (kind, object) in self.new_objects(node, &siblings, objects).await? {
+                match self.api.write(kind, &object).await {
+                    Err(error) if !error.is_conflict() => return Err(error.into()),
+                    Ok(_) | Err(_) => {}
+                }
+            }
+        }
+        self.update_each(Kind::INGRESS, |it| routes::add_paths(it, &siblings, &node.name)).await?;
+        self.update_each(Kind::BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
+        ledger.mark_created(&node.name, Identity { id: node.id, role: node.role });
+        Ok(self.store(&ledger).await?)
+    }
+
+    /// Derives the objects of `node` from those of its `siblings`, in the order of their creation.
+    async fn new_objects(
+        &self,
+        node: &NodeConfig,
+        siblings: &[&str],
+        objects: &Objects,
+    ) -> Result<Vec<(Kind, Value)>, ActionError> {
+        let copy = |kind: &'static str, suffix: &str| {
+            let original = |name: &'_ &str| objects.get(kind, &format!("{name}{suffix}"));
+            let originals: Vec<_> =
+                siblings.iter().filter_map(|name| Some((*name, original(name)?))).collect();
+            derive(&originals, node).map_err(|disagreement| ActionError::Disagreement {
+                node: node.name.clone(),
+                disagreement,
+            })
+        };
+        let no_original = || ActionError::NoOriginal(node.name.clone());
+        let deployment = copy("Deployment", "")?.ok_or_else(no_original)?;
+        let mut new = vec![(Kind::SERVICE, copy("Service", "")?.ok_or_else(no_original)?)];
+        if Pod::of(&deployment).has_claim() {
+            let claim = copy("PersistentVolumeClaim", "-data")?;
+            new.push((Kind::CLAIM, claim.ok_or_else(no_original)?));
+        }
+        for secret in Pod::of(&deployment).required_secrets() {
+            if self.api.get(Kind::SECRET, secret).await?.is_none() {
+                return Err(missing_secret(node, secret, &self.round.namespace));
+            }
+        }
+        new.push((Kind::DEPLOYMENT, deployment));
+        Ok(new)
+    }
+
+    /// Changes the pod template, as `kubectl rollout restart` does. Deleting the pod instead would
+    /// start its successor while it still runs.
+    async fn restart(&self, name: &str) -> Result<(), ApiError> {
+        let Some(deployment) = self.round.objects.get("Deployment", name) else { return Ok(()) };
+        let mut deployment = deployment.clone();
+        let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        for (key, value) in [
+            ("kubectl.kubernetes.io/restartedAt", now),
+            (RESTARTED_FOR_ANNOTATION, self.round.file_digest()),
+        ] {
+            set(&mut deployment, &["spec", "template", "metadata", "annotations", key], value);
+        }
+        self.api.write(Kind::DEPLOYMENT, &deployment).await.map(drop)
+    }
+
+    /// Deletes the Deployment before what leads to it. If the line is restored halfway, the node
+    /// then either still has all its objects, or is reported as deleted.
+    async fn stop(&self, name: &str) -> Result<(), ApiError> {
+        let objects = &self.round.objects;
+        if let Some(deployment) = objects.get("Deployment", name) {
+            if let Some(successor) = self.successor(Pod::of(deployment).role()) {
+                self.update_each(Kind::SERVICE, |it| routes::redirect(it, name, successor)).await?;
+            }
+            self.api.delete(Kind::DEPLOYMENT, deployment).await?;
+        }
+        self.update_each(Kind::INGRESS, |it| routes::remove_paths(it, name)).await?;
+        self.update_each(Kind::BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
+        if let Some(service) = self.api.get(Kind::SERVICE, name).await? {
+            self.api.delete(Kind::SERVICE, &service).await?;
+        }
+        let mut ledger = self.ledger();
+        ledger.mark_removed(name, objects.claimed_nodes().contains(name));
+        self.store(&ledger).await
+    }
+
+    /// Returns the listed node of `role` with the lowest id, preferring one that works.
+    fn successor(&self, role: &str) -> Option<&str> {
+        let observed = self.round.observed();
+        let nodes = self.config.with_role(role.parse().ok()?);
+        Some(&nodes.min_by_key(|node| (observed.is_away(&node.name), node.id))?.name)
+    }
+
+    /// Writes each object of `kind` for which `change` returns a new version.
+    async fn update_each(
+        &self,
+        kind: Kind,
+        change: impl Fn(&Value) -> Option<Value>,
+    ) -> Result<(), ApiError> {
+        for object in self.api.list(kind, "").await?.iter().filter_map(change) {
+            self.api.write(kind, &object).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the error for a missing Secret, with the commands that create a node's certificate.
+fn missing_secret(node: &NodeConfig, secret: &str, namespace: &str) -> ActionError {
+    let name = &node.name;
+    let advice = if secret == format!("{name}-tls") {
+        let hosts = if node.role == Role::Client {
+            format!(" --host client-services,client-services.{namespace}")
+        } else {
+            String::new()
+        };
+        format!(
+            "Create it beside the directory tls that has your CA:\n  \
+             kubectl get configmap paxos-config -n {namespace} \
+             -o 'jsonpath={{.data.cluster\\.yaml}}' > live.yaml\n  \
+             paxosd certs tls --config live.yaml --node {name}{hosts}\n  \
+             kubectl create secret generic {secret} -n {namespace} --from-file=ca.crt=tls/ca.crt \
+             --from-file=tls.crt=tls/{name}.crt --from-file=tls.key=tls/{name}.key"
+        )
+    } else {
+        "Create it like that of the other nodes.".to_owned()
+    };
+    ActionError::MissingSecret { node: name.clone(), secret: secret.to_owned(), advice }
+}

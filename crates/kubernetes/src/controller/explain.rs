@@ -1,0 +1,218 @@
+//! Says in words what the controller does or waits for, and what a person can do about it.
+
+use paxosd_core::rollout::{Action, Names, Obstacle, Outcome, PodState, Reuse, Stage, Wait};
+
+use super::report::State;
+use super::round::{Round, image_of};
+use crate::accepted::ACCEPTED;
+use crate::workload::Workload;
+use crate::{CONTROLLER, join};
+
+/// Returns the state and the reason to report for `action`, if that action succeeds.
+pub(super) fn describe(action: &Action, round: &Round) -> (State, String) {
+    let in_progress = |reason| (State::InProgress, reason);
+    match action {
+        Action::Accept(_) => in_progress("The file is accepted.".to_owned()),
+        Action::Create(names) => in_progress(format!("Creating {}.", list(names))),
+        Action::Restart(name) => in_progress(format!("Restarting {name} for changed settings.")),
+        Action::Stop(name) => in_progress(format!("Stopping {name}, whose line was deleted.")),
+        Action::Report(Outcome::Applied) => (State::Applied, describe_applied(round)),
+        Action::Report(Outcome::Waiting(wait)) => describe_wait(wait, round),
+        Action::Report(Outcome::Blocked(obstacle)) => {
+            let is_paused = *obstacle == Obstacle::Paused;
+            let state = if is_paused { State::InProgress } else { State::Waiting };
+            (state, describe_obstacle(obstacle, round))
+        }
+        Action::Report(Outcome::Invalid) => {
+            let errors = round.edited.as_ref().err().into_iter().flatten();
+            rejected(&join(errors.map(ToString::to_string), "\n"), round)
+        }
+        Action::Report(Outcome::Reused(reuse)) => rejected(&describe_reuse(reuse, round), round),
+    }
+}
+
+fn describe_applied(round: &Round) -> String {
+    let count = round.config().map_or(0, |config| config.nodes.len());
+    let mut unused = round.objects.claimed_nodes();
+    let removed = round.accepted.ledger.as_ref().map(|it| it.at_stage(Stage::Removed));
+    unused.retain(|name| removed.as_ref().is_some_and(|removed| removed.contains(name)));
+    let applied = format!("The file is in force, with {count} nodes.");
+    if unused.is_empty() {
+        return applied;
+    }
+    let options = join(unused.iter().map(|name| format!("--data-of {name}")), " ");
+    format!(
+        "{applied} The volumes of removed nodes are no longer needed. To delete them: {}",
+        script_command(round, &format!("./cleanup-paxos-k8s.sh {options}"))
+    )
+}
+
+fn rejected(mistakes: &str, round: &Round) -> (State, String) {
+    let namespace = &round.namespace;
+    let mut reason =
+        format!("{mistakes}\nCorrect the file: kubectl edit configmap paxos-config -n {namespace}");
+    if round.accepted.file.is_some() {
+        reason = format!("{reason}\nThe last accepted file is in the ConfigMap {ACCEPTED}.");
+    }
+    (State::Rejected, reason)
+}
+
+fn describe_reuse(reuse: &Reuse, round: &Round) -> String {
+    let (name, message) = match reuse {
+        Reuse::Name(name) => (
+            name,
+            format!(
+                "{name} has had a volume, whose old data a new node must not get; choose a new \
+                 name and id, or delete that data and add {name} with ./deploy-paxos-k8s.sh"
+            ),
+        ),
+        Reuse::Id { name, owner } => (
+            name,
+            format!("{name} has the id of the removed node {owner}; choose an id that is new"),
+        ),
+        Reuse::InUse { name, owner } => (
+            name,
+            format!(
+                "{name} has the name or the id of {owner}, which has not been stopped yet; choose \
+                 a name and an id that are new"
+            ),
+        ),
+    };
+    round
+        .config()
+        .map_or(message.clone(), |config| config.error_at_node(name, &message).to_string())
+}
+
+fn describe_obstacle(obstacle: &Obstacle, round: &Round) -> String {
+    let namespace = &round.namespace;
+    match obstacle {
+        Obstacle::Paused => "./deploy-paxos-k8s.sh is changing the cluster.".to_owned(),
+        Obstacle::AllScaledDown => {
+            "All nodes are scaled to 0, so the controller changes nothing.".to_owned()
+        }
+        Obstacle::OtherImage => {
+            let proposer = round.proposer_with_other_image().and_then(|proposer| proposer.pod);
+            let image = proposer.map_or("", image_of);
+            format!(
+                "A proposer runs another image than the controller, so edits are not followed. \
+                 Finish the upgrade with ./deploy-paxos-k8s.sh. If you upgrade by hand: kubectl \
+                 set image -n {namespace} statefulset/{CONTROLLER} paxosd={image}"
+            )
+        }
+        Obstacle::Deleted(names) => format!(
+            "The file lists {}, but somebody has deleted the Deployment. The controller does not \
+             create a node twice. Delete the line, or run ./deploy-paxos-k8s.sh.",
+            list(names)
+        ),
+        Obstacle::Unlisted(names) => format!(
+            "The file does not list {}, but somebody else has created the Deployment, perhaps \
+             from old manifests. Remove it there, and delete it: {}",
+            list(names),
+            delete_command(names, namespace)
+        ),
+    }
+}
+
+fn describe_wait(wait: &Wait, round: &Round) -> (State, String) {
+    let namespace = &round.namespace;
+    let reason = match wait {
+        Wait::NotReady(names) => return describe_unready(names, round),
+        Wait::Unreached(names) => {
+            format!("Waiting until the leader and the other nodes have links with {}.", list(names))
+        }
+        Wait::NoLeader => "Waiting for a leader. Until one responds, no node stops.".to_owned(),
+        Wait::NoFile(names) => describe_missing_file(names, round),
+        Wait::Members => describe_members(round),
+        Wait::Confirmation => "Waiting for the leader to confirm the members again.".to_owned(),
+        Wait::NoSpareVote(name) => format!(
+            "{name} needs a restart, but writes would stop meanwhile. Add acceptors, or accept the \
+             pause: kubectl rollout restart -n {namespace} deployment/{name}"
+        ),
+        Wait::RestartByHand(names) => format!(
+            "A setting needs a restart of {}, whose Deployment was made by hand. Restart one node \
+             at a time: kubectl rollout restart -n {namespace} deployment/{}",
+            list(names),
+            names.first().map_or("", String::as_str)
+        ),
+        Wait::StopByHand(names) => format!(
+            "The cluster no longer needs {}, whose Deployment was made by hand. Delete it: {}",
+            list(names),
+            delete_command(names, namespace)
+        ),
+    };
+    let needs_person =
+        matches!(wait, Wait::NoSpareVote(_) | Wait::RestartByHand(_) | Wait::StopByHand(_));
+    (if needs_person { State::Waiting } else { State::InProgress }, reason)
+}
+
+fn describe_unready(names: &Names, round: &Round) -> (State, String) {
+    let namespace = &round.namespace;
+    let workload = |name: &str| Workload::named(&round.objects, name);
+    let is_scaled_down =
+        |name: &&String| workload(name).is_some_and(|it| it.state() == PodState::ScaledDown);
+    if let Some(name) = names.iter().find(is_scaled_down) {
+        let reason = format!(
+            "{name} is scaled to 0, and the edit needs it. Delete its line, or start it: kubectl \
+             scale deployment {name} -n {namespace} --replicas=1"
+        );
+        return (State::Waiting, reason);
+    }
+    // A crashing container alternates between two reasons, which would renew the report each time.
+    let described = names.iter().map(|name| match workload(name) {
+        Some(workload) if workload.is_crashing() => format!("{name} (CrashLoopBackOff)"),
+        workload => match workload.and_then(Workload::waiting_reason) {
+            Some(reason) => format!("{name} ({reason})"),
+            None => name.clone(),
+        },
+    });
+    let reason = format!(
+        "Waiting for a ready pod of {}. For details: kubectl describe pod -n {namespace} -l app={}",
+        list(described),
+        names.first().map_or("", String::as_str)
+    );
+    (State::InProgress, reason)
+}
+
+fn describe_missing_file(names: &Names, round: &Round) -> String {
+    let states = &round.responses.states;
+    let refusal = |name: &String| {
+        let why = states.get(name)?.config_refusal.as_ref()?;
+        Some(format!(" {name} refuses the file that it has: {why}"))
+    };
+    let silence = |name: &String| {
+        (!states.contains_key(name)).then(|| format!(" {name} does not respond to the controller."))
+    };
+    let detail = names.iter().find_map(refusal).or_else(|| names.iter().find_map(silence));
+    format!("Waiting for the file to reach {}.{}", list(names), detail.unwrap_or_default())
+}
+
+fn describe_members(round: &Round) -> String {
+    let waiting = "Waiting for the leader to change the members.";
+    let Some(members) = &round.responses.members else { return waiting.to_owned() };
+    let running = members.change.iter().flat_map(|change| &change.waits_for);
+    let pending =
+        members.file.iter().flat_map(|edit| edit.waits_for.iter().chain(&edit.unconfirmed_by));
+    let awaited: Names = running.chain(pending).cloned().collect();
+    if awaited.is_empty() {
+        let present = list(members.acceptors.iter().chain(&members.learners));
+        format!("{waiting} They are {present}; `paxosd members` says more.")
+    } else {
+        format!("{waiting} It waits for {}.", list(awaited))
+    }
+}
+
+/// Returns the `command` of a script, with the namespace if that is not the default one.
+fn script_command(round: &Round, command: &str) -> String {
+    match round.namespace.as_str() {
+        "paxos" => command.to_owned(),
+        namespace => format!("PAXOS_NAMESPACE={namespace} {command}"),
+    }
+}
+
+fn delete_command(names: &Names, namespace: &str) -> String {
+    format!("kubectl delete deployment,service -n {namespace} {}", join(names, " "))
+}
+
+fn list(names: impl IntoIterator<Item: AsRef<str>>) -> String {
+    join(names, ", ")
+}

@@ -1,0 +1,218 @@
+//! `paxosd controller`: follows each edit of the `ConfigMap` from inside the cluster.
+//!
+//! Each round reads the objects, asks the nodes, lets the core decide, performs at most one action,
+//! and reports. A round keeps nothing for the next one that could not be lost, so the process may
+//! be killed at any point.
+//!
+//! - `api` calls Kubernetes. `nodes` asks the nodes, over HTTP or through `exec`.
+//! - `round` holds what one round has read. `review` checks the edited file.
+//! - `actions` performs a decision. `template` derives the objects of a new node from the other
+//!   nodes, and `routes` updates the objects that lead to the nodes.
+//! - `explain` words the state of the edit, and `report` publishes it.
+
+mod actions;
+mod api;
+mod exec;
+mod explain;
+mod nodes;
+mod report;
+mod review;
+mod round;
+mod routes;
+mod template;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use paxosd_config::Env;
+use paxosd_core::rollout::{Action, Controller, Lease, LeaseWatch};
+use paxosd_core::types::Instant;
+use serde_json::json;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+use self::actions::ActionError;
+pub use self::api::ConnectError;
+use self::api::{Api, ApiError, Kind};
+use self::nodes::NodeClient;
+use self::report::{Report, State};
+use self::round::Round;
+use crate::json::{annotation, name_of, text_at, version_of};
+use crate::lease::{LEASE, lease_object, parse_lease};
+use crate::{CONFIG_MAP, Clock, REFRESH_ANNOTATION};
+
+/// The name of the controller's pod, under which it holds the Lease.
+const OWN_POD: &str = "paxos-controller-0";
+
+/// The pause between two rounds while an edit is in progress, and between two looks at the
+/// `ConfigMap` otherwise.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest pause between two rounds while the controller waits for a person.
+const WAITING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The longest pause between two rounds while there is nothing to do.
+const IDLE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// If an edit makes no progress for this long, its state becomes `waiting`.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Where the controller finds its credentials.
+#[derive(Debug, Clone)]
+pub struct Directories {
+    /// The directory of the pod's service account, with `token`, `ca.crt` and `namespace`.
+    pub account: PathBuf,
+    /// The directory with `token` and `ca.crt` for the nodes. It may be empty or missing.
+    pub monitoring: PathBuf,
+}
+
+/// Runs the controller until the future is dropped.
+///
+/// # Errors
+/// When this process does not run in a pod with a service account.
+pub async fn run(directories: Directories, env: &Env) -> Result<Infallible, ConnectError> {
+    let api = Api::in_cluster(directories.account, env)?;
+    info!(namespace = api.namespace(), "following the ConfigMap {CONFIG_MAP}");
+    let clock = Clock::start();
+    let mut process = Process {
+        api,
+        monitoring_dir: directories.monitoring,
+        clock,
+        controller: Controller::default(),
+        lease_watch: LeaseWatch::default(),
+        file_version: String::new(),
+        last_progress: clock.now(),
+    };
+    loop {
+        let pause = match Box::pin(process.run_round()).await {
+            Ok(State::InProgress) => POLL_INTERVAL,
+            Ok(State::Waiting) => WAITING_INTERVAL,
+            Ok(State::Applied | State::Rejected) => IDLE_INTERVAL,
+            Err(error) if error.is_conflict() => {
+                debug!(%error, "an object has changed since it was read");
+                POLL_INTERVAL
+            }
+            Err(error) => {
+                warn!(%error, "cannot follow the ConfigMap; trying again");
+                WAITING_INTERVAL
+            }
+        };
+        process.sleep_unless_edited(pause).await;
+    }
+}
+
+/// The state of the running controller.
+#[derive(Debug)]
+struct Process {
+    api: Api,
+    monitoring_dir: PathBuf,
+    clock: Clock,
+    controller: Controller,
+    lease_watch: LeaseWatch,
+    /// The version of the `ConfigMap` in the last round.
+    file_version: String,
+    /// When the `ConfigMap` last changed, or an action last succeeded.
+    last_progress: Instant,
+}
+
+impl Process {
+    /// Observes, acts and reports once. Returns the reported state.
+    async fn run_round(&mut self) -> Result<State, ApiError> {
+        // Read the Lease first. Taking it later then fails if the script has held it meanwhile.
+        let lease = parse_lease(self.api.get(Kind::LEASE, LEASE).await?.as_ref());
+        let is_paused = !self.lease_watch.is_available(self.clock.now(), OWN_POD, &lease);
+        let mut round = Round::read(&self.api).await?;
+        if !is_paused {
+            let mut nodes = NodeClient::new(&self.api, &round, &self.monitoring_dir);
+            round.responses = round.ask_nodes(&mut nodes).await;
+        }
+        let observed = round.observed();
+        if observed.file_version != self.file_version {
+            self.file_version.clone_from(&observed.file_version);
+            self.last_progress = self.clock.now();
+        }
+        let action =
+            self.controller.decide(self.clock.now(), &round.situation(is_paused), &observed);
+        let (mut state, mut reason) = explain::describe(&action, &round);
+        let mut is_event = false;
+        if !matches!(action, Action::Report(_)) {
+            match self.perform(&action, &round, &lease).await {
+                Ok(()) => {
+                    self.last_progress = self.clock.now();
+                    is_event = true;
+                }
+                Err(ActionError::Api(error)) if error.is_conflict() => return Err(error),
+                Err(error) => (state, reason) = (State::Waiting, error.to_string()),
+            }
+        }
+        let was_waiting = round.report.as_ref().is_some_and(|old| old.is(State::Waiting, &reason));
+        let is_stalled = self.clock.now().since(self.last_progress) >= PATIENCE || was_waiting;
+        if state == State::InProgress && !is_event && is_stalled {
+            state = State::Waiting;
+        }
+        let report = Report::new(state, &reason, &round, SystemTime::now());
+        report.publish(&self.api, &round, is_event).await?;
+        // The nodes might apply a file that the controller rejects, so do not hurry that file.
+        if state != State::Rejected && !is_paused {
+            self.refresh_mounts(&round, state).await;
+        }
+        Ok(state)
+    }
+
+    /// Performs `action` while holding the Lease, unless the Lease or the file has changed since
+    /// the observation.
+    async fn perform(
+        &self,
+        action: &Action,
+        round: &Round,
+        lease: &Lease,
+    ) -> Result<(), ActionError> {
+        let taken = self.api.write(Kind::LEASE, &lease_object(lease, OWN_POD)).await?;
+        let outcome = match self.read_file_version().await {
+            Ok(version) if version == self.file_version => {
+                actions::perform(&self.api, action, round).await
+            }
+            Ok(_) => Err(ApiError::changed(CONFIG_MAP).into()),
+            Err(error) => Err(error.into()),
+        };
+        let released = lease_object(&parse_lease(Some(&taken)), "");
+        if let Err(error) = self.api.write(Kind::LEASE, &released).await {
+            warn!(%error, "cannot release the Lease; it will expire");
+        }
+        outcome
+    }
+
+    /// Annotates the pods, so that their kubelets refresh the file and the report at once.
+    async fn refresh_mounts(&self, round: &Round, state: State) {
+        let mark = format!("{} {}", self.file_version, state.as_str());
+        let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: mark}}});
+        for pod in round.objects.of_kind("Pod") {
+            let is_node = !text_at(pod, "/metadata/labels/role").is_empty();
+            if is_node
+                && annotation(pod, REFRESH_ANNOTATION) != Some(&mark)
+                && let Err(error) = self.api.patch(Kind::POD, name_of(pod), &patch).await
+            {
+                debug!(%error, "the kubelet will refresh this pod's files later");
+            }
+        }
+    }
+
+    /// Sleeps for `pause`, or until the `ConfigMap` changes.
+    async fn sleep_unless_edited(&self, pause: Duration) {
+        let until = self.clock.now() + pause;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if self.clock.now() >= until
+                || self.read_file_version().await.is_ok_and(|version| version != self.file_version)
+            {
+                return;
+            }
+        }
+    }
+
+    async fn read_file_version(&self) -> Result<String, ApiError> {
+        let config_map = self.api.get(Kind::CONFIG_MAP, CONFIG_MAP).await?;
+        Ok(config_map.as_ref().map_or("", version_of).to_owned())
+    }
+}

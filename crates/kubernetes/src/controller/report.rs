@@ -1,0 +1,177 @@
+//! Publishes the state of the edit: in the `ConfigMap` `paxos-controller`, as an Event of the edited
+//! `ConfigMap`, and in the log.
+//!
+//! The nodes mount that `ConfigMap`, which is how `paxosd why` and the metrics learn the state.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use tracing::{info, warn};
+
+use super::api::{Api, ApiError, Kind};
+use super::round::Round;
+use crate::json::{set, text_at, value_at, version_of};
+use crate::{CONFIG_MAP, CONTROLLER};
+
+/// An unchanged report is written again after this many seconds, to show that the controller runs.
+const HEARTBEAT_INTERVAL_S: u64 = 30;
+
+/// The maximum length of a reason, in characters. A broken file can have a mistake in every line.
+const REASON_CHARS_MAX: usize = 4000;
+
+/// The state of an edit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// The cluster runs with the file.
+    Applied,
+    /// The controller and the cluster are working on the edit.
+    InProgress,
+    /// A person probably has to act.
+    Waiting,
+    /// The controller does not follow this file.
+    Rejected,
+}
+
+impl State {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Applied => "applied",
+            Self::InProgress => "in progress",
+            Self::Waiting => "waiting",
+            Self::Rejected => "rejected",
+        }
+    }
+
+    /// Returns the type and the reason of the Event for this state.
+    const fn event_fields(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Applied => ("Normal", "Applied"),
+            Self::InProgress => ("Normal", "InProgress"),
+            Self::Waiting => ("Warning", "Waiting"),
+            Self::Rejected => ("Warning", "Rejected"),
+        }
+    }
+}
+
+/// The state of one version of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Report {
+    pub(super) state: State,
+    reason: String,
+    /// The digest of the file that the report is about.
+    pub(super) file: String,
+    /// When this state and reason began, in RFC 3339.
+    since: String,
+    /// When the report was written, in seconds since 1970.
+    heartbeat_s: u64,
+}
+
+impl Report {
+    /// Creates the report on the file of `round`.
+    pub(super) fn new(state: State, reason: &str, round: &Round, now: SystemTime) -> Self {
+        let file = round.file_digest();
+        let unchanged =
+            round.report.as_ref().filter(|old| old.is(state, reason) && old.file == file);
+        let since = match unchanged {
+            Some(old) => old.since.clone(),
+            None => humantime::format_rfc3339_seconds(now).to_string(),
+        };
+        let heartbeat_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        Self { state, reason: shortened(reason), file, since, heartbeat_s }
+    }
+
+    pub(super) fn parse(config_map: &Value) -> Option<Self> {
+        let states = [State::Applied, State::InProgress, State::Waiting, State::Rejected];
+        let text = |pointer| text_at(config_map, pointer);
+        Some(Self {
+            state: states.into_iter().find(|state| state.as_str() == text("/data/state"))?,
+            reason: text("/data/reason").to_owned(),
+            file: text("/data/file").to_owned(),
+            since: text("/data/since").to_owned(),
+            heartbeat_s: text("/data/heartbeat").parse().ok()?,
+        })
+    }
+
+    /// Returns whether the report has this `state` and `reason`.
+    pub(super) fn is(&self, state: State, reason: &str) -> bool {
+        self.state == state && self.reason == shortened(reason)
+    }
+
+    /// Stores the report if it is new or its heartbeat is due. `has_acted` says whether the reason
+    /// describes an action, which always gets an Event.
+    pub(super) async fn publish(
+        &self,
+        api: &Api,
+        round: &Round,
+        has_acted: bool,
+    ) -> Result<(), ApiError> {
+        let same_state =
+            round.report.as_ref().filter(|old| (old.state, &old.file) == (self.state, &self.file));
+        let same_reason = same_state.filter(|old| old.reason == self.reason);
+        let is_fresh =
+            |old: &Self| old.heartbeat_s.abs_diff(self.heartbeat_s) < HEARTBEAT_INTERVAL_S;
+        if same_reason.is_some_and(is_fresh) {
+            return Ok(());
+        }
+        if same_reason.is_none() {
+            info!(state = self.state.as_str(), "{}", self.reason);
+            // What an edit in progress waits for changes every few seconds.
+            let is_news = has_acted || same_state.is_none() || self.state != State::InProgress;
+            if is_news && let Err(error) = api.write(Kind::EVENT, &self.to_event(round)).await {
+                warn!(%error, "the report has no Event");
+            }
+        }
+        api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await.map(drop)
+    }
+
+    fn to_config_map(&self, round: &Round) -> Value {
+        let mut object = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": CONTROLLER},
+            "data": {
+                "state": self.state.as_str(),
+                "reason": self.reason,
+                "file": self.file,
+                "since": self.since,
+                "heartbeat": self.heartbeat_s.to_string(),
+            },
+        });
+        if let Some(stored) = round.objects.get("ConfigMap", CONTROLLER) {
+            set(&mut object, &["metadata", "resourceVersion"], version_of(stored));
+        }
+        object
+    }
+
+    /// Returns the Event that `kubectl describe configmap paxos-config` shows.
+    fn to_event(&self, round: &Round) -> Value {
+        let edited = round.objects.get("ConfigMap", CONFIG_MAP).unwrap_or(&Value::Null);
+        let (event_type, reason) = self.state.event_fields();
+        json!({
+            "apiVersion": "v1",
+            "kind": "Event",
+            "metadata": {"generateName": format!("{CONFIG_MAP}.x")},
+            "involvedObject": {
+                "apiVersion": "v1",
+                "kind": "ConfigMap",
+                "name": CONFIG_MAP,
+                "namespace": round.namespace,
+                "uid": value_at(edited, "/metadata/uid"),
+            },
+            "type": event_type,
+            "reason": reason,
+            "message": self.reason,
+            "source": {"component": CONTROLLER},
+            "firstTimestamp": self.since,
+            "lastTimestamp": self.since,
+            "count": 1,
+        })
+    }
+}
+
+/// Returns the beginning of `reason`, without the control characters that a file could smuggle into
+/// a terminal.
+fn shortened(reason: &str) -> String {
+    let printable = |letter: char| if letter.is_control() && letter != '\n' { '?' } else { letter };
+    reason.chars().take(REASON_CHARS_MAX).map(printable).collect()
+}

@@ -1,0 +1,135 @@
+//! Checks the file in the `ConfigMap` before the controller follows it.
+
+use paxosd_config::{Config, ConfigError, ConfigErrors, Env, Location};
+use paxosd_survey::capacity::size;
+
+use crate::accepted::parse_file;
+use crate::edit::Edit;
+use crate::effects::{memory_shortage, port_mismatch};
+use crate::limits::{Unreachable, incompatibilities, unreachable_value};
+use crate::objects::Objects;
+use crate::{CONFIG_MAP, FILE_KEY};
+
+/// Returns the file in `objects`, or every reason to reject it. `accepted` is the last accepted
+/// file, and `env` has the pods' variables.
+pub(super) fn review(
+    objects: &Objects,
+    accepted: Option<&Config>,
+    env: &Env,
+    namespace: &str,
+) -> Result<Config, Vec<ConfigError>> {
+    let to_list = |errors: ConfigErrors| errors.iter().cloned().collect::<Vec<_>>();
+    let text = objects.file().ok_or_else(|| {
+        let place = Location::File { file: FILE_KEY.to_owned() };
+        let message = format!("the ConfigMap {CONFIG_MAP} is missing, or lacks this key");
+        vec![ConfigError { place, key: String::new(), message }]
+    })?;
+    let config = parse_file(text, env).map_err(to_list)?;
+    let edit = accepted.map(|old| Edit::between(old, &config)).transpose().map_err(to_list)?;
+    let mut errors = incompatibilities(&config);
+    errors.extend(wrong_ports(objects, &config));
+    if let Some((old, edit)) = accepted.zip(edit) {
+        errors.extend(unreachable(&edit, &config, namespace));
+        errors.extend(too_little_memory(objects, old, &config));
+        errors.extend(mixed_with_restart(&edit, &config));
+    }
+    if errors.is_empty() { Ok(config) } else { Err(errors) }
+}
+
+/// The ports are also in the pods and the Services, which belong to the script.
+fn wrong_ports(objects: &Objects, config: &Config) -> Vec<ConfigError> {
+    let moved = objects.pods().filter(|pod| port_mismatch(None, *pod, config).is_some());
+    let message = "the pod of this node has other ports; write them again, and change ports in \
+                   config/cluster.yaml with ./deploy-paxos-k8s.sh";
+    moved.map(|pod| config.error_at_node(pod.name, message)).collect()
+}
+
+fn unreachable(edit: &Edit, config: &Config, namespace: &str) -> Option<ConfigError> {
+    Some(match unreachable_value(edit, namespace)? {
+        Unreachable::Host { host, service } => {
+            let message = format!("no Service has the name {host}; write `host: {service}`");
+            config.error_at_node(service, &message)
+        }
+        Unreachable::File { key, path } => {
+            let message = format!(
+                "the pods have no file {path}; mount a Secret in your overlay with \
+                 ./deploy-paxos-k8s.sh, and write the absolute path"
+            );
+            config.error_at_setting(key, &message)
+        }
+    })
+}
+
+fn too_little_memory(objects: &Objects, old: &Config, new: &Config) -> Option<ConfigError> {
+    objects.pods().find_map(|pod| {
+        let shortage = memory_shortage(Some((pod, old)), pod, new).filter(|it| it.is_worse)?;
+        // A new node has had no shortage before, but is no smaller than the others of its role.
+        old.named(pod.name)?;
+        let message = format!(
+            "with a full store, {} may need {} of memory, but its pod has {}; lower this setting, \
+             or first raise the limit in your overlay with ./deploy-paxos-k8s.sh",
+            pod.name,
+            size(shortage.needed_bytes),
+            size(shortage.limit_bytes)
+        );
+        Some(new.error_at_setting("keys.max_bytes", &message))
+    })
+}
+
+/// The nodes would not see the new members before a restart, and no node restarts before the
+/// members have changed.
+fn mixed_with_restart(edit: &Edit, config: &Config) -> Option<ConfigError> {
+    let key = edit.nodes.iter().flat_map(|node| &node.waiting_keys).next()?;
+    let message = "the changed settings work together only after a restart; change them in one \
+                   edit, and add or remove nodes in another";
+    (edit.blocks_live_reload && edit.changes_nodes()).then(|| config.error_at_setting(key, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{base_with_file, line, shipped_file, without_node};
+
+    #[test]
+    fn each_wrong_edit_is_rejected_with_its_line() {
+        for (old, new, expected) in [
+            ("heartbeat_ms:", "hartbeat_ms:", "did you mean `heartbeat_ms`"),
+            ("name: paxos ", "name: other ", "fixed when the cluster was formed"),
+            ("name: acceptor2,", "name: voter,", "cannot become voter"),
+            ("host: acceptor2,", "host: aceptor2,", "write `host: acceptor2`"),
+            ("host: acceptor2,", "host: acceptor2.paxo,", "no Service has the name"),
+            ("api_port: 4002", "api_port: 4102", "with ./deploy-paxos-k8s.sh"),
+            ("# node_key_file", "node_key_file", "the pods have no file"),
+            ("# listen_address", "listen_address", "each pod has its own address"),
+            ("max_bytes: 603979776", "max_bytes: 2GiB", "learner1 may need 3067 MiB"),
+        ] {
+            let text = shipped_file().replacen(old, new, 1);
+            let errors = judge(&text).unwrap_err();
+            let mut lines =
+                text.lines().zip(shipped_file().lines().map(str::to_owned).collect::<Vec<_>>());
+            let number = 1 + lines.position(|(edited, shipped)| edited != shipped).unwrap();
+            assert!(errors.starts_with(&format!("cluster.yaml:{number}:")), "{number}: {errors}");
+            assert!(errors.contains(expected), "{errors}");
+        }
+    }
+
+    #[test]
+    fn settings_that_all_wait_for_a_restart_must_come_alone() {
+        let text = shipped_file().replace(" 8388608", " 20MiB").replace(" 16777216", " 32MiB");
+        assert_eq!(judge(&text), Ok(()));
+        assert!(judge(&without_node(&text, "client2")).unwrap_err().contains("in another"));
+    }
+
+    #[test]
+    fn other_nodes_and_a_setting_that_needs_a_restart_are_accepted_together() {
+        let text = shipped_file().replace("format: text", "format: json");
+        assert_eq!(judge(&(without_node(&text, "learner1") + &line("learner3", 11))), Ok(()));
+    }
+
+    fn judge(text: &str) -> Result<(), String> {
+        let env = Env::new();
+        let accepted = parse_file(&shipped_file(), &env).unwrap();
+        let result = review(&base_with_file(text), Some(&accepted), &env, "paxos");
+        result.map(drop).map_err(|errors| crate::join(errors.iter().map(ToString::to_string), "\n"))
+    }
+}

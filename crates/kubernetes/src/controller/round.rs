@@ -1,0 +1,150 @@
+//! What the controller has read in one round, and what that means for the core.
+
+use paxosd_config::{Config, ConfigError, Env};
+use paxosd_core::rollout::{Observed, Situation};
+use paxosd_core::types::Role;
+use serde_json::Value;
+
+use super::OWN_POD;
+use super::api::{Api, ApiError, Kind};
+use super::report::{Report, State};
+use super::review::review;
+use crate::accepted::{ACCEPTED, Accepted, digest_of, listing_of};
+use crate::json::{annotation, text_at};
+use crate::objects::{Objects, Pod, paxosd_container};
+use crate::observer::{AskNodes, Placement, Responses};
+use crate::workload::Workload;
+use crate::{CONFIG_MAP, CONTROLLER, IMAGE_ANNOTATION};
+
+/// The annotation of the Deployments that `paxosd manifests` or the controller has generated.
+const GENERATED_ANNOTATION: &str = "paxosd-generated";
+
+/// The annotation of a pod template with the digest of the file for which the controller last
+/// restarted the pod.
+pub(super) const RESTARTED_FOR_ANNOTATION: &str = "paxosd-restarted-for";
+
+/// One observation of the cluster.
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) namespace: String,
+    /// The Deployments of the nodes, the pods, the claims, and the three `ConfigMap`s.
+    pub(super) objects: Objects,
+    /// The settings that the pods' variables give to all nodes.
+    pub(super) env: Env,
+    pub(super) accepted: Accepted,
+    /// The file in the `ConfigMap`, or its mistakes.
+    pub(super) edited: Result<Config, Vec<ConfigError>>,
+    /// The stored report.
+    pub(super) report: Option<Report>,
+    pub(super) responses: Responses,
+    placement: Placement,
+}
+
+impl Round {
+    /// Reads the objects. The nodes are asked afterwards.
+    pub(super) async fn read(api: &Api) -> Result<Self, ApiError> {
+        let mut objects = Objects::default();
+        for name in [CONFIG_MAP, ACCEPTED, CONTROLLER] {
+            objects.extend(api.get(Kind::CONFIG_MAP, name).await?);
+        }
+        objects.extend(api.list(Kind::CLAIM, "").await?);
+        let mut deployments = api.list(Kind::DEPLOYMENT, "role").await?;
+        deployments.retain(|it| Pod::of(it).role().parse::<Role>().is_ok());
+        objects.extend(deployments);
+        objects.extend(api.list(Kind::POD, "role").await?);
+        objects.extend(api.get(Kind::POD, OWN_POD).await?);
+        Ok(Self::of(objects, api.namespace()))
+    }
+
+    pub(super) fn of(objects: Objects, namespace: &str) -> Self {
+        let env = objects.shared_settings();
+        let accepted = Accepted::of(&objects);
+        let edited = review(&objects, accepted.config(&env).as_ref(), &env, namespace);
+        // A removed proposer may still lead, and only an earlier file says where it is.
+        let mut placement = Placement::new();
+        for config in accepted.configs(&env).iter().rev().chain(edited.as_ref().ok()) {
+            let nodes = config.nodes.iter();
+            placement.extend(nodes.map(|node| (node.name.clone(), vec![node.clone()])));
+        }
+        let report = objects.get("ConfigMap", CONTROLLER).and_then(Report::parse);
+        let namespace = namespace.to_owned();
+        let responses = Responses::default();
+        Self { namespace, objects, env, accepted, edited, report, responses, placement }
+    }
+
+    /// Asks the nodes, unless the file has a mistake, so that nothing would follow from it.
+    pub(super) async fn ask_nodes(&self, nodes: &mut impl AskNodes) -> Responses {
+        if self.edited.is_err() {
+            return Responses::default();
+        }
+        Responses::collect(&self.objects, &self.placement, nodes).await
+    }
+
+    /// Returns the file in the `ConfigMap`, unless it has a mistake.
+    pub(super) fn config(&self) -> Option<&Config> {
+        self.edited.as_ref().ok()
+    }
+
+    /// Returns the digest of the text in the `ConfigMap`.
+    pub(super) fn file_digest(&self) -> String {
+        digest_of(self.objects.file().unwrap_or_default())
+    }
+
+    pub(super) fn observed(&self) -> Observed {
+        let digest = self.config().map(Config::digest);
+        let mut observed = self.responses.observed(&self.objects, &self.placement, digest);
+        for (name, deployment) in &mut observed.deployments {
+            let Some(workload) = Workload::named(&self.objects, name) else { continue };
+            deployment.is_managed = is_generated(workload.deployment);
+            // Kubernetes waits up to five minutes before it starts a crashed container again.
+            let restarted_for =
+                workload.pod.and_then(|it| annotation(it, RESTARTED_FOR_ANNOTATION));
+            let template = workload.deployment.pointer("/spec/template");
+            let is_current =
+                template.and_then(|it| annotation(it, RESTARTED_FOR_ANNOTATION)) == restarted_for;
+            deployment.is_outdated = workload.is_crashing()
+                && is_current
+                && restarted_for.is_some_and(|digest| digest != self.file_digest());
+        }
+        observed
+    }
+
+    pub(super) fn situation(&self, is_paused: bool) -> Situation {
+        let is_applied =
+            |report: &Report| report.state == State::Applied && report.file == self.file_digest();
+        Situation {
+            is_paused,
+            has_other_image: self.proposer_with_other_image().is_some(),
+            listing: self.config().map(listing_of),
+            ledger: self.accepted.ledger.clone(),
+            is_accepted: self.accepted.file.as_deref() == self.objects.file(),
+            was_applied: self.report.as_ref().is_some_and(is_applied),
+            claimed: self.objects.claimed_nodes(),
+        }
+    }
+
+    /// Returns a running proposer whose image is not that of the controller. It compares pods,
+    /// because an admission webhook may rewrite their images. On Minikube, one name stands for many
+    /// builds, so it also compares the ids that the script has recorded.
+    pub(super) fn proposer_with_other_image(&self) -> Option<Workload<'_>> {
+        let own = self.objects.get("Pod", OWN_POD)?;
+        let deployments = self.objects.of_kind("Deployment");
+        let proposers = deployments.filter(|deployment| Pod::of(deployment).role() == "proposer");
+        proposers.map(|deployment| Workload::of(&self.objects, deployment)).find(|proposer| {
+            let ids = annotation(own, IMAGE_ANNOTATION)
+                .zip(annotation(proposer.deployment, IMAGE_ANNOTATION));
+            proposer.can_be_asked()
+                && (proposer.pod.is_some_and(|pod| image_of(pod) != image_of(own))
+                    || ids.is_some_and(|(own, theirs)| own != theirs))
+        })
+    }
+}
+
+/// Returns whether `deployment` was generated, and not written by a person.
+pub(super) fn is_generated(deployment: &Value) -> bool {
+    annotation(deployment, GENERATED_ANNOTATION) == Some("true")
+}
+
+pub(super) fn image_of(pod: &Value) -> &str {
+    text_at(paxosd_container(pod), "/image")
+}

@@ -1,0 +1,71 @@
+//! Changes a cluster that runs on Kubernetes (ADR 0074).
+//!
+//! The planner in `paxosd_core::rollout` decides on each step. This crate turns Kubernetes objects
+//! into the planner's input, and its steps into changes of those objects. It does so for two users:
+//!
+//! - [`controller`] runs in the cluster, calls the Kubernetes API, and follows each edit of the
+//!   `ConfigMap`.
+//! - [`script`] runs beside `deploy-paxos-k8s.sh`, which makes each call of kubectl for it.
+//!
+//! Both share the other modules:
+//!
+//! - [`objects`] and `json` read Kubernetes objects. They stay JSON, so that no field is lost.
+//! - [`edit`] compares two configuration files, and [`limits`] says which files cannot work in
+//!   pods. [`effects`] compares new manifests with the running objects.
+//! - `workload` reads the state of a pod. `observer` asks the nodes, and builds the planner's view
+//!   of the cluster.
+//! - `accepted` is the stored copy of the last accepted file, and `lease` is the Lease.
+//!
+//! These items are the insides of the binary, and may change with any release.
+
+mod accepted;
+pub mod controller;
+pub mod edit;
+pub mod effects;
+#[cfg(test)]
+mod fixture;
+mod json;
+mod lease;
+pub mod limits;
+pub mod objects;
+mod observer;
+pub mod script;
+mod workload;
+
+use paxosd_core::types::Instant;
+
+/// The name of the `ConfigMap` with the configuration file.
+const CONFIG_MAP: &str = "paxos-config";
+
+/// The key of the configuration file in a `ConfigMap`.
+const FILE_KEY: &str = "cluster.yaml";
+
+/// The name of the controller's `StatefulSet`, and of the `ConfigMap` with its report.
+const CONTROLLER: &str = "paxos-controller";
+
+/// The annotation in which the deploy script records the id of the image that a workload runs.
+const IMAGE_ANNOTATION: &str = "paxosd-image";
+
+/// The annotation of a pod whose change makes the kubelet refresh the mounted `ConfigMap`s at once.
+/// Otherwise that takes up to 90 seconds.
+const REFRESH_ANNOTATION: &str = "paxosd-config";
+
+/// The monotonic clock that the planner is given.
+#[derive(Debug, Clone, Copy)]
+struct Clock(std::time::Instant);
+
+impl Clock {
+    fn start() -> Self {
+        Self(std::time::Instant::now())
+    }
+
+    fn now(self) -> Instant {
+        Instant::from_nanos(0) + self.0.elapsed()
+    }
+}
+
+/// Joins `names` with `separator`.
+fn join(names: impl IntoIterator<Item: AsRef<str>>, separator: &str) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+    names.join(separator)
+}
