@@ -20,6 +20,7 @@
 //! - `edits`: a change of members in a configuration file that is not in force yet.
 //! - `table`: machines that are being added, moved or removed.
 //! - `joining`: new machines that do not find their cluster.
+//! - `helm`: a quorum that a rollback of the Helm release has taken.
 //! - `network`: slow DNS, corrupted bytes, a distant leader, and queued writes.
 //! - `limits`: connections or watches that are nearly used up.
 //! - `archive`: an outdated archive.
@@ -35,6 +36,7 @@ mod directories;
 mod duplicates;
 mod edits;
 mod format;
+mod helm;
 mod joining;
 mod limits;
 mod machines;
@@ -264,6 +266,7 @@ impl ClusterView<'_> {
         self.check_duplicate_processes(&mut found);
         self.check_machines_down(&mut found);
         self.check_unlisted_machines(&mut found);
+        self.check_helm_rollback(&mut found);
         self.check_pending_edit(&mut found);
         self.check_joining_or_moving_machines(&mut found);
         self.check_redundancy(&mut found);
