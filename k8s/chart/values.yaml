@@ -1,14 +1,17 @@
 # The values of the chart, with their defaults. docs/operate/helm.md shows how to use them.
+#
+# A value that is commented out also shows its default. It is unset, so that the chart can refuse an
+# upgrade that forgets your own value.
 
 # The number of pods, from 1 to 9. Three survive the loss of one, and five the loss of two.
-machines: 3
+# machines: 3
 
 # The name of the cluster and its objects; by default that of the release. It cannot change later.
 fullnameOverride: ""
 
 image:
-  repository: paxos-node
-  tag: latest
+  # repository: paxos-node
+  # tag: latest
   pullPolicy: IfNotPresent
   # The names of Secrets for a private registry.
   pullSecrets: []
@@ -51,7 +54,7 @@ forceRevision: 0
 
 # The Service that your programs call, at port 6001.
 service:
-  type: ClusterIP
+  # type: ClusterIP
   annotations: {}
 
 # The DNS domain of your Kubernetes.
@@ -68,7 +71,7 @@ tokensSecret: ""
 
 # For the Prometheus Operator.
 monitoring:
-  enabled: false
+  # enabled: false
   # The labels by which your Prometheus selects monitors and rules.
   labels: {}
   interval: 15s
@@ -81,7 +84,7 @@ monitoring:
 
 # Continuous backup to S3; see docs/operate/archive.md.
 archiver:
-  enabled: false
+  # enabled: false
   # A Secret with the variables of archive.env.
   envSecret: ""
   # A Secret with archive.key. With tokens, it also needs archive.token.

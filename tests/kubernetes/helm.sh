@@ -61,6 +61,60 @@ expect_all_writes() {
     done
 }
 
+# uninstall RELEASE: with --wait, Helm 4 sometimes fails because the StatefulSet is still terminating.
+uninstall() {
+    helm uninstall "$1"
+    soon 'No resources' kubectl get pods -l "app.kubernetes.io/instance=$1,app.kubernetes.io/component=machine"
+}
+
+# An upgrade corrects a wrong image of the installation, of an upgrade, and on kept volumes.
+correct_mistakes() {
+    local wrong=image.tag=wrong,image.pullPolicy=Never
+    refused typo-check helm install typo k8s/chart --set "$wrong" --timeout 5s
+    upgrade typo --set image.tag=latest --wait
+    expect_members typo 3
+    kubectl exec typo-1 -- paxosd keys put colour green
+
+    upgrade typo --set "$wrong" --no-hooks
+    soon ErrImageNeverPull kubectl get pod typo-3
+    refused 'typo-3 is not ready' upgrade typo --set image.tag=latest,machines=2
+    upgrade typo --set image.tag=latest --wait
+    expect_members typo 3
+
+    # Without the hook, the correction reaches only the last pod. The next upgrade completes it.
+    uninstall typo
+    helm install typo k8s/chart --set "$wrong" --no-hooks
+    soon ErrImageNeverPull kubectl get pod typo-1
+    upgrade typo --set image.tag=latest --no-hooks
+    soon Running kubectl get pod typo-3
+    soon ErrImageNeverPull kubectl get pod typo-1
+    upgrade typo --wait
+    expect_members typo 3
+
+    # This installation also differs from a limit that the volumes hold.
+    uninstall typo
+    helm install typo k8s/chart --set "$wrong,config.limits.sessions_max=5000" --no-hooks
+    soon ErrImageNeverPull kubectl get pod typo-1
+    upgrade typo --set image.tag=latest --wait
+    expect_members typo 3
+    soon green kubectl exec typo-1 -- paxosd keys get colour
+    upgrade typo --set config.limits.sessions_max=100000
+    uninstall typo
+    kubectl delete pvc -l app.kubernetes.io/instance=typo
+}
+
+# A rollback from three machines to one takes the quorum. The advice of `why` brings it back.
+roll_back_too_far() {
+    upgrade trial --set machines=3 --wait
+    expect_members trial 3
+    helm rollback trial
+    kubectl wait --for=delete pod/trial-{2,3} --timeout=120s
+    soon 'helm rollback' bash -c '! kubectl exec trial-1 -- paxosd why'
+    helm rollback trial --wait
+    expect_members trial 3
+    kubectl exec trial-1 -- paxosd keys put shape round
+}
+
 # Without TLS and tokens: the changes that go wrong, or leave no majority of the old machines.
 try_a_plain_cluster() {
     shown 'helm install trial k8s/chart --wait'
@@ -75,12 +129,12 @@ try_a_plain_cluster() {
     expect_members trial 3
     upgrade trial --set machines=1 --wait
     expect_members trial 1
-    # With --wait, Helm 4 sometimes fails at once because the StatefulSet is still terminating.
-    helm uninstall trial
-    kubectl wait --for=delete pod/trial-1 --timeout=120s
+    uninstall trial
     helm install trial k8s/chart --set machines=1 --wait
     soon blue kubectl exec trial-1 -- paxosd keys get colour
-    helm uninstall trial
+    kubectl delete pvc data-trial-{2,3}
+    roll_back_too_far
+    uninstall trial
 }
 
 # The chart and the program of version 0.2.0 become these, with another user. Then a machine is
@@ -98,6 +152,7 @@ upgrade_the_released_chart() {
     start_writer "$(address_of trial)"
     upgrade trial --wait
     soon 1 kubectl get statefulset trial -o 'jsonpath={.metadata.generation}'
+    refused 'drops image.tag=0.2.0:' helm upgrade trial k8s/chart --set spread=preferred
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3
@@ -142,6 +197,12 @@ refuse_harm() {
     expect_members paxos 3
     [[ $("${objects[@]}") == "$before" ]] || fail 'a refused upgrade has changed something'
     upgrade paxos --force-conflicts --set config.log.level=info
+
+    # A wrong limit that is forced into the ConfigMap can be corrected without force.
+    refused 'keep 100000' upgrade paxos --set config.limits.sessions_max=5000
+    upgrade paxos --set "config.limits.sessions_max=5000,$(grep -o 'forceRevision=[0-9]*' <<<"$output")"
+    refused 'keep 100000' upgrade paxos --set config.limits.sessions_max=6000
+    upgrade paxos --set config.limits.sessions_max=100000
 }
 
 install_with_secrets() {
@@ -159,22 +220,33 @@ install_with_secrets() {
     done
     token=$(<paxos-secrets/admin.token)
     refused 'lacks paxos-6.crt' upgrade paxos --set machines=7
-    refused 'drops tlsSecret' helm upgrade paxos k8s/chart --set machines=5
+    refused 'drops tlsSecret, tokensSecret:' helm upgrade paxos k8s/chart --set machines=5
     start_s3
     shown 'kubectl create secret generic archive-files --from-file archiver'
 }
 
+# Without --reuse-values, an upgrade must name each value that it changes.
+refuse_forgotten_values() {
+    local forgetful=(helm upgrade paxos k8s/chart --dry-run=server --set 'tlsSecret=paxos-tls,tokensSecret=paxos-tokens')
+    refused 'drops archiver.enabled=true, machines=5:' "${forgetful[@]}"
+    output=$("${forgetful[@]}" --set "$(sed -n 's/.*confirm it with --set //p' <<<"$output")")
+    expect 'config.log.level="info"'
+}
+
 resize() {
-    local before processes=(kubectl get pods paxos-{1,2,3} -o 'jsonpath={..containerID}')
+    local before failures processes=(kubectl get pods paxos-{1,2,3} -o 'jsonpath={..containerID}')
     before=$("${processes[@]}")
     shown "$grow"
     expect_members paxos 5
+    refuse_forgotten_values
     # The leader is among the machines that leave.
     soon 'leader: paxos-5' kubectl exec paxos-1 -- paxosd members lead paxos-5
+    failures=$(wc -l <failed)
     shown 'kubectl exec paxos-1 -- paxosd members'
     expect $'that vote: acceptor1, acceptor2, acceptor3\n'
     shown 'kubectl delete pvc data-paxos-4 data-paxos-5'
     expect_members paxos 3
+    [[ $(wc -l <failed) == "$failures" ]] || fail "shrinking has failed writes: $(tail -n "+$((failures + 1))" failed)"
     shown "$grow"
     expect_members paxos 5
     [[ $("${processes[@]}") == "$before" ]] || fail 'a machine has restarted'
@@ -208,6 +280,7 @@ check_the_writes() {
 }
 
 start_kubernetes
+correct_mistakes
 try_a_plain_cluster
 scheme=http upgrade_the_released_chart
 install_with_secrets

@@ -71,9 +71,18 @@ objects=$("$helm" template parent "$rendered/shop" --kube-version 1.29.0 \
     --set paxosd.enabled=true,paxosd.fullnameOverride=store)
 [[ $objects == *'name: store-1'* && $objects != *parent* ]] || die 'a dependency has the name of its parent'
 
+# Only a chart on its own checks the image before the installation.
+[[ $(render -s templates/preflight.yaml) == *'hook: pre-install,'* ]] || die 'no hook checks an installation'
+[[ $objects != *pre-install* ]] || die 'a dependency checks its image before its parent is installed'
+
+# values.yaml shows the true defaults of the values that it leaves unset, and they have no other effect.
+sed -E 's/^( *)# ([a-z]+: [A-Za-z0-9-]+)$/\1\2/' k8s/chart/values.yaml >"$rendered/defaults.yaml"
+! cmp -s k8s/chart/values.yaml "$rendered/defaults.yaml" || die 'values.yaml leaves no value unset'
+[[ $(render) == "$(render --values "$rendered/defaults.yaml")" ]] || die 'values.yaml shows a wrong default'
+
 while read -r setting default _; do
-    grep -qE "\"${setting%:}\" \"?$default\"?\)" k8s/chart/templates/guards.yaml ||
-        die "guards.yaml lacks the fixed setting $setting $default"
+    grep -qE "\"${setting%:}\" \"?$default\"?\)" k8s/chart/templates/_fixed.tpl ||
+        die "_fixed.tpl lacks the fixed setting $setting $default"
 done < <(grep '^  [a-z].*(fixed)' config/cluster.yaml)
 
 refuses machines=0 machines

@@ -5,6 +5,22 @@
 {{ default .Release.Name .Values.fullnameOverride }}
 {{- end }}
 
+{{/*
+The defaults of the values that values.yaml leaves unset. dropped.yaml can thus tell a value that the
+user has asked for from a value that the user has forgotten.
+*/}}
+{{- define "paxosd.defaults" -}}
+machines: 3
+image: {repository: paxos-node, tag: latest}
+service: {type: ClusterIP}
+archiver: {enabled: false}
+monitoring: {enabled: false}
+{{- end }}
+
+{{- define "paxosd.machines" -}}
+{{ default (include "paxosd.defaults" . | fromYaml).machines .Values.machines }}
+{{- end }}
+
 {{/* The text of the configuration. */}}
 {{- define "paxosd.config" -}}
 {{ include (print .Template.BasePath "/config.yaml") . | fromYaml | dig "data" "cluster.yaml" "" }}
@@ -46,6 +62,20 @@ ConfigMap, because `kubectl scale` changes the replicas but not the members.
 {{- include "paxosd.running" . | fromYaml | dig "machines" list | len }}
 {{- end }}
 
+{{/* The names of the machines whose pods are ready before this upgrade, as a JSON list. */}}
+{{- define "paxosd.readyMachines" -}}
+{{- $ready := list }}
+{{- range (include "paxosd.running" . | fromYaml).machines }}
+  {{- $pod := lookup "v1" "Pod" $.Release.Namespace .name }}
+  {{- range dig "status" "conditions" list $pod }}
+    {{- if and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp) }}
+      {{- $ready = append $ready $pod.metadata.name }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $ready }}
+{{- end }}
+
 {{/* The fields of every pod. */}}
 {{- define "paxosd.pod" -}}
 automountServiceAccountToken: false
@@ -73,7 +103,8 @@ imagePullSecrets:
 
 {{/* The fields of every container. */}}
 {{- define "paxosd.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+{{- $image := merge dict .Values.image (include "paxosd.defaults" . | fromYaml).image -}}
+image: "{{ $image.repository }}:{{ $image.tag }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false

@@ -35,7 +35,7 @@
 {{- end }}
 
 {{- /* The other checks look at the cluster, so `helm template` skips them. */}}
-{{- $end := add1 .Values.machines | int }}
+{{- $end := include "paxosd.machines" . | add1 | int }}
 
 {{- with and .Values.tlsSecret (lookup "v1" "Secret" $namespace .Values.tlsSecret) }}
   {{- $files := default dict .data }}
@@ -47,16 +47,6 @@
     {{- if not (hasKey $files .) }}
       {{- fail (printf "the Secret %s lacks %s: make it with `paxosd certs`, and add it" $.Values.tlsSecret .) }}
     {{- end }}
-  {{- end }}
-{{- end }}
-
-{{- /* An upgrade with --set forgets all earlier values. That must not open the cluster. */}}
-{{- $running := include "paxosd.running" . | fromYaml }}
-{{- range list (list "tlsSecret" "tls" "ca_file") (list "tokensSecret" "api" "tokens_file") }}
-  {{- $section := index . 1 }}
-  {{- $isNamed := hasKey (dig $section dict (default dict $.Values.config)) (last .) }}
-  {{- if and (dig $section (last .) "" $running) (not (index $.Values (first .))) (not $isNamed) }}
-    {{- fail (printf "this upgrade drops %s: add --reuse-values, or confirm it with --set config.%s.%s=" (first .) $section (last .)) }}
   {{- end }}
 {{- end }}
 

@@ -38,7 +38,7 @@ data:
   cluster.yaml: |
     {{- mergeOverwrite $config $own | toYaml | nindent 4 }}
     machines:
-      {{- range until (int .Values.machines) }}
+      {{- range until (include "paxosd.machines" . | int) }}
       {{- $pod := printf "%s-%d" $name (add1 .) }}
       - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}, number: {{ add1 . }}}
       {{- end }}

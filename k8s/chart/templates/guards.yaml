@@ -5,24 +5,24 @@
 {{- $new := include "paxosd.config" . | fromYaml }}
 {{- $faults := list }}
 
-{{- $ready := list }}
+{{- $ready := include "paxosd.readyMachines" . | fromJsonArray }}
 {{- $down := list }}
-{{- range $at, $machine := $old.machines }}
-  {{- $pod := lookup "v1" "Pod" $namespace $machine.name }}
-  {{- $isReady := false }}
-  {{- range dig "status" "conditions" list $pod }}
-    {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
-  {{- end }}
-  {{- if and $isReady (not $pod.metadata.deletionTimestamp) }}
-    {{- $ready = append $ready $machine.name }}
-  {{- else }}
-    {{- $down = append $down $machine.name }}
+{{- range $old.machines }}
+  {{- if not (has .name $ready) }}
+    {{- $down = append $down .name }}
   {{- end }}
 {{- end }}
 
-{{- /* If no pod is ready, the upgrade can only be a repair. */}}
+{{- /* If no pod is ready, the upgrade can only be a repair; see replace.yaml. */}}
 {{- if $ready }}
-  {{- /* With `Parallel`, Kubernetes does not wait for the pods with lower numbers. */}}
+  {{- /*
+  Kubernetes replaces the last pod first, and waits until it is ready. With `Parallel`, it does not
+  wait for the pods with lower numbers. So only the last pod may be down, as it is after a wrong image.
+  If this upgrade deletes that pod, nothing waits for it.
+  */}}
+  {{- if le (len $old.machines) (len $new.machines) }}
+    {{- $down = without $down (last $old.machines).name }}
+  {{- end }}
   {{- if and $down (include "paxosd.restarts" .) }}
     {{- $faults = append $faults (printf "it restarts the pods while %s is not ready, which can take the quorum. Wait for that pod, or use `helm rollback`" (first $down)) }}
   {{- end }}
@@ -31,11 +31,20 @@
     {{- $faults = append $faults "it changes clusterDomain, although the machines reach each other" }}
   {{- end }}
 
-  {{- /* The settings that config/cluster.yaml marks as fixed, with their defaults. */}}
-  {{- range list (list "cluster" "name" "paxos") (list "limits" "idempotency_window" 1000000) (list "limits" "session_window" 1000000) (list "limits" "sessions_max" 100000) }}
-    {{- $was := dig (first .) (index . 1) (last .) $old | toJson }}
-    {{- if ne $was (dig (first .) (index . 1) (last .) $new | toJson) }}
-      {{- $faults = append $faults (printf "config.%s was fixed at the installation; keep %s" (initial . | join ".") $was) }}
+  {{- /*
+  Volumes that are older than the release may hold any limits, so only the nodes can judge a change.
+  The name is known even then, because a node does not start with another name.
+  */}}
+  {{- $installed := (lookup "v1" "ConfigMap" $namespace $name).metadata.creationTimestamp }}
+  {{- $claim := lookup "v1" "PersistentVolumeClaim" $namespace (print "data-" (first $ready)) }}
+  {{- $hasOlderVolumes := lt (dig "metadata" "creationTimestamp" $installed $claim) $installed }}
+  {{- $formedWith := include "paxosd.formedWith" . | fromJson }}
+  {{- $before := include "paxosd.fixedSettings" $old | fromJson }}
+  {{- range $setting, $value := include "paxosd.fixedSettings" $new | fromJson }}
+    {{- $formed := get $formedWith $setting }}
+    {{- $isKnown := or (not $hasOlderVolumes) (eq $setting "cluster.name") }}
+    {{- if and $isKnown (not (has $value (append $formed (get $before $setting)))) }}
+      {{- $faults = append $faults (printf "config.%s was fixed at the installation; keep %s, unless `paxosd why` names another value" $setting (last $formed | toJson)) }}
     {{- end }}
   {{- end }}
 

@@ -9,8 +9,10 @@ metadata:
   annotations:
     paxosd-pod: {{ include "paxosd.machineDigest" . | quote }}
     paxosd-volume: {{ toJson .Values.volume | quote }}
+    paxosd-monitoring: {{ default false .Values.monitoring.enabled | quote }}
+    paxosd-formed-with: {{ include "paxosd.formedWith" . | quote }}
 spec:
-  replicas: {{ .Values.machines }}
+  replicas: {{ include "paxosd.machines" . }}
   ordinals: {start: 1}
   serviceName: {{ $name }}
   # At the first start, no machine is ready until all run. Updates still take one pod at a time.
@@ -29,7 +31,7 @@ spec:
       spec:
         {{- include "paxosd.claim" . | nindent 8 }}
 {{- /* With fewer machines, a budget would block every drain. */}}
-{{- if ge (int .Values.machines) 3 }}
+{{- if ge (include "paxosd.machines" . | int) 3 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -9,12 +9,12 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  type: {{ default (include "paxosd.defaults" . | fromYaml).service.type .Values.service.type }}
   selector:
     {{- include "paxosd.machineLabels" . | nindent 4 }}
   ports:
     - {name: client, port: 6001}
-{{- range until (int .Values.machines) }}
+{{- range until (include "paxosd.machines" . | int) }}
 ---
 # The fixed address of one machine. With a headless Service, DNS caches would keep the address of
 # the old pod after a restart.

@@ -5,7 +5,7 @@ also fails if Kubernetes cannot pull the image, or finds no host for the pod.
 {{- $name := include "paxosd.name" . }}
 {{- $text := include "paxosd.config" . }}
 {{- $before := omit (include "paxosd.running" . | fromYaml) "machines" }}
-{{- $needsCertificates := and .Values.tlsSecret (gt (int .Values.machines) (include "paxosd.machinesBefore" . | int)) }}
+{{- $needsCertificates := and .Values.tlsSecret (gt (include "paxosd.machines" . | int) (include "paxosd.machinesBefore" . | int)) }}
 {{- if or $needsCertificates (include "paxosd.restarts" .) (not (deepEqual $before (omit (fromYaml $text) "machines"))) -}}
 apiVersion: batch/v1
 kind: Job
@@ -13,8 +13,9 @@ metadata:
   name: {{ $name }}-check
   {{- include "paxosd.metadata" . | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-upgrade
-    # Before the Job of shrink.yaml.
+    {{- /* A parent chart may install what this pod needs, such as the Secret of its registry. */}}
+    helm.sh/hook: {{ if not (contains "/charts/" .Template.BasePath) }}pre-install,{{ end }}pre-upgrade
+    # Before the hooks of replace.yaml and shrink.yaml.
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed

@@ -2,26 +2,31 @@
 {{- /*
 Removes machines from the members before their pods stop, so that the quorum shrinks first.
 
+A machine that is no member refuses all callers, and the Service sends it callers as long as its pod
+is ready. So there are two Jobs. The first removes the acceptors: the pods then fail their readiness
+probes, but still serve. The second waits until they have left the Service, and removes the learners.
+
 If none of these pods is ready, there is no Job: after a failed growth, they are no members, and the
 command would fail. If they are members, the new configuration removes them.
 */}}
-{{- $leaving := list }}
+{{- $ready := include "paxosd.readyMachines" . | fromJsonArray }}
+{{- $leaving := untilStep (include "paxosd.machines" . | add1 | int) (include "paxosd.machinesBefore" . | add1 | int) 1 }}
 {{- $isAnyReady := false }}
-{{- range untilStep (int .Values.machines) (include "paxosd.machinesBefore" . | int) 1 }}
-  {{- $pod := printf "%s-%d" $name (add1 .) }}
-  {{- $leaving = append $leaving $pod }}
-  {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list }}
-    {{- $isAnyReady = or $isAnyReady (and (eq .name "paxosd") .ready) }}
-  {{- end }}
+{{- range $leaving }}
+  {{- $isAnyReady = or $isAnyReady (has (printf "%s-%d" $name .) $ready) }}
 {{- end }}
-{{- if $isAnyReady -}}
+{{- if $isAnyReady }}
+{{- range $step, $role := list "acceptor" "learner" }}
+{{- with $ }}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-shrink
+  name: {{ $name }}-shrink{{ if eq $role "learner" }}-learners{{ end }}
   {{- include "paxosd.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: {{ quote $step }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 2
@@ -39,10 +44,20 @@ spec:
     spec:
       {{- include "paxosd.pod" . | nindent 6 }}
       restartPolicy: Never
+      {{- if eq $role "learner" }}
+      initContainers:
+        - name: drain
+          {{- include "paxosd.container" . | nindent 10 }}
+          # Two readiness probes take up to 10 seconds. The rest is for the proxies of the Service.
+          args: [sleep, "15"]
+          resources:
+            requests: {cpu: 50m, memory: 64Mi}
+            limits: {memory: 256Mi}
+      {{- end }}
       containers:
         - name: paxosd
           {{- include "paxosd.container" . | nindent 10 }}
-          args: [members, remove, --timeout-ms=60000, {{ join ", " $leaving }}]
+          args: [members, remove, --timeout-ms=60000{{ range $leaving }}, {{ $role }}{{ . }}{{ end }}]
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {memory: 256Mi}
@@ -50,4 +65,6 @@ spec:
             - {name: config, mountPath: /etc/paxosd, readOnly: true}
       volumes:
         {{- include "paxosd.files" . | nindent 8 }}
+{{- end }}
+{{- end }}
 {{- end }}
