@@ -43,6 +43,7 @@ clean_up() {
     if ((result != 0)) && [[ -e $TOOLS/cluster ]]; then
         kubectl get pods -A -o wide || true
         kubectl get events -A --sort-by=.lastTimestamp | tail -n 20 || true
+        kubectl logs -n paxos paxos-controller-0 --tail=20 || true
         tail -n 3 "$TOOLS"/cluster/*/{output,run/log/*} || true
         # CI keeps only the end.
         printf '\nThe failure again:\n%s\n' "$(tail -n 40 <<<"${failure:-a command has failed}")"

@@ -7,13 +7,6 @@ use clap::Args;
 /// The options of `paxosd controller`.
 #[derive(Debug, Args)]
 pub(crate) struct ControllerArgs {
-    /// The directory with the files of the pod's service account.
-    #[arg(
-        long,
-        value_name = "DIR",
-        default_value = "/var/run/secrets/kubernetes.io/serviceaccount"
-    )]
-    pub(crate) account_dir: PathBuf,
     /// The directory with `ca.crt` and `token` for asking the nodes. Without them, the controller
     /// asks the nodes of a secured cluster in their own pods.
     #[arg(long, value_name = "DIR", default_value = "/etc/paxosd-monitoring")]

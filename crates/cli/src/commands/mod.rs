@@ -25,7 +25,7 @@ pub(crate) fn dispatch(subcommand: AnySubcommand, env: &Env) -> Result<(), Failu
         AnySubcommand::Run(args) => run::run::run(&args, env),
         AnySubcommand::Etcd(args) => run::etcd::etcd(&args, env),
         AnySubcommand::Dev(args) => run::dev::dev(&args, env),
-        AnySubcommand::Controller(args) => run::controller::controller(args, env),
+        AnySubcommand::Controller(args) => run::controller::controller(args),
         AnySubcommand::Send(args) => block_on(data::send::send(args, env)),
         AnySubcommand::Read(args) => block_on(data::read::read(args, env)),
         AnySubcommand::Keys(args) => block_on(data::keys::keys(args, env)),

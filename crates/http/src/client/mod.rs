@@ -18,7 +18,6 @@ use hyper::header::{
     CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use hyper::http::uri::{PathAndQuery, Scheme, Uri};
-use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::client::legacy::connect::HttpInfo;
 use hyper_util::client::legacy::{Client, ResponseFuture};
@@ -271,32 +270,18 @@ impl HttpClient {
     /// When the node cannot be reached, or refuses the upgrade.
     pub async fn duplex(&self, to: &Address) -> Result<Duplex, ClientError> {
         let (to, path) = &self.shared_ports.locate(to, duplex::PATH);
+        let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let mut request = Request::new(Full::default());
         duplex::add_upgrade_headers(request.headers_mut());
-        let upgraded = self.upgrade(to, path, request).await?;
-        Duplex::from_client_upgrade(upgraded, self.tls.clone())
-            .map_err(|error| ClientError::Broken { to: to.clone(), cause: error.to_string() })
-    }
-
-    /// Sends `request`, which asks for another protocol, and returns the upgraded connection. Only
-    /// connecting has a timeout.
-    ///
-    /// # Errors
-    /// When the server cannot be reached, or refuses the upgrade.
-    #[doc(hidden)]
-    pub async fn upgrade(
-        &self,
-        to: &Address,
-        path: &str,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Upgraded, ClientError> {
-        let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let response =
             self.send_and_check_cluster(to, path, request).await.map_err(|fault| fault.error)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(broken(format!("it answers {}", response.status())));
         }
-        hyper::upgrade::on(response).await.map_err(|error| broken(with_causes(&error)))
+        let upgraded =
+            hyper::upgrade::on(response).await.map_err(|error| broken(with_causes(&error)))?;
+        Duplex::from_client_upgrade(upgraded, self.tls.clone())
+            .map_err(|error| broken(error.to_string()))
     }
 
     /// Builds the URI of a request. Returns `None` if `to` and `path` do not form a valid URI.

@@ -1,31 +1,31 @@
 //! Calls the Kubernetes API for the objects of one namespace, as the pod's service account.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, Request, StatusCode};
-use paxosd_config::{Env, variable};
-use paxosd_http::tls::Pem;
-use paxosd_http::{Address, Certificates, ClientLimits, HttpClient, Tls, TlsMode};
-use serde_json::{Value, json};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{
+    AttachParams, DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams,
+    Preconditions,
+};
+use kube::core::{Request, request};
+use kube::{Client, Config};
+use serde_json::Value;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::timeout;
 
-use crate::json::{name_of, set, text_at, value_at, version_of};
+use crate::json::{name_of, set, text_at, version_of};
 
 /// How long one call may take. Several calls must fit into the duration of the Lease.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The limits of the clients for Kubernetes and for the nodes.
-pub(super) const CLIENT_LIMITS: ClientLimits = ClientLimits {
-    connect_timeout: Duration::from_secs(2),
-    idle_timeout: Duration::from_secs(25),
-    idle_per_node_max: 2,
-    answer_bytes_max: 16 << 20,
-};
+/// How long a command in a pod may take, including its start on a busy machine.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The maximum length of the output of such a command, in bytes.
+const OUTPUT_BYTES_MAX: u64 = 4 << 20;
+
+const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
 
 /// A kind of Kubernetes object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,22 +55,10 @@ impl Kind {
     }
 }
 
-/// Why the controller cannot use the Kubernetes API at all.
+/// The controller does not run in a pod with a service account.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConnectError {
-    /// The variables that Kubernetes gives to every pod are missing.
-    #[error("this is not a pod of Kubernetes, because KUBERNETES_SERVICE_HOST is not set")]
-    NotInPod,
-    /// A file of the service account cannot be used.
-    #[error("cannot use {}: {why}", path.display())]
-    Account {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with the file.
-        why: String,
-    },
-}
+#[error("cannot find the Kubernetes API: {0}")]
+pub struct ConnectError(String);
 
 /// Why a call of the Kubernetes API has failed.
 #[derive(Debug, thiserror::Error)]
@@ -79,76 +67,56 @@ pub(super) struct ApiError {
     /// What was tried, such as `create the Service acceptor4`.
     act: String,
     why: String,
-    /// The status of the response, if there was one.
-    status: Option<StatusCode>,
+    /// The HTTP status of the response, if there was one.
+    status: Option<u16>,
 }
 
 impl ApiError {
-    pub(super) fn new(act: &str, why: &impl ToString) -> Self {
-        Self { act: act.to_owned(), why: why.to_string(), status: None }
-    }
-
     /// Returns the error for an object that has changed since it was read.
     pub(super) fn changed(name: &str) -> Self {
-        Self { status: Some(StatusCode::CONFLICT), ..Self::new("act", &format!("{name} changed")) }
+        Self { status: Some(CONFLICT), ..Self::new("act", &format!("{name} has changed")) }
     }
 
     /// Returns whether the object has changed since it was read, or exists already.
     pub(super) fn is_conflict(&self) -> bool {
-        self.status == Some(StatusCode::CONFLICT)
+        self.status == Some(CONFLICT)
     }
 
-    fn is_not_found(&self) -> bool {
-        self.status == Some(StatusCode::NOT_FOUND)
+    fn new(act: &str, why: &impl ToString) -> Self {
+        Self { act: act.to_owned(), why: why.to_string(), status: None }
     }
 }
 
-/// A client of the Kubernetes API.
-#[derive(Debug)]
+/// A client of the Kubernetes API. Objects stay JSON, so that a copy keeps the fields of newer
+/// versions of Kubernetes.
 pub(super) struct Api {
-    pub(super) client: HttpClient,
-    pub(super) server: Address,
-    namespace: String,
-    /// The kubelet replaces the token in this file about once an hour.
-    token_file: PathBuf,
+    client: Client,
 }
 
 impl Api {
     /// Finds the API server and the credentials that Kubernetes gives to a pod.
-    pub(super) fn in_cluster(account_dir: PathBuf, env: &Env) -> Result<Self, ConnectError> {
-        let host = variable(env, "KUBERNETES_SERVICE_HOST").ok_or(ConnectError::NotInPod)?;
-        let port = variable(env, "KUBERNETES_SERVICE_PORT").and_then(|port| port.parse().ok());
-        let unusable =
-            |name: &str, why| ConnectError::Account { path: account_dir.join(name), why };
-        let namespace = fs::read_to_string(account_dir.join("namespace"))
-            .map_err(|error| unusable("namespace", error.to_string()))?;
-        let tls = trusting(&account_dir.join("ca.crt")).map_err(|why| unusable("ca.crt", why))?;
-        Ok(Self {
-            client: HttpClient::with_tls(&CLIENT_LIMITS, tls),
-            server: Address::new(host, port.unwrap_or(443)),
-            namespace: namespace.trim().to_owned(),
-            token_file: account_dir.join("token"),
-        })
+    pub(super) fn in_cluster() -> Result<Self, ConnectError> {
+        let mut config = Config::incluster().map_err(|error| ConnectError(error.to_string()))?;
+        // A late write would rest on an old observation. The next round observes again instead.
+        config.default_retry = false;
+        let client = Client::try_from(config).map_err(|error| ConnectError(error.to_string()))?;
+        Ok(Self { client })
     }
 
     pub(super) fn namespace(&self) -> &str {
-        &self.namespace
+        self.client.default_namespace()
     }
 
     /// Returns the object `name`, or `None` if it does not exist.
     pub(super) async fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, ApiError> {
-        let act = format!("read the {} {name}", kind.name);
-        match self.call(&act, Method::GET, &self.path(kind, name), None).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            result => result.map(Some),
-        }
+        let request = self.collection(kind).get(name, &GetParams::default());
+        unless_missing(self.call(&format!("read the {} {name}", kind.name), request).await)
     }
 
     /// Returns the objects of `kind` that the label `selector` selects. An empty one selects all.
     pub(super) async fn list(&self, kind: Kind, selector: &str) -> Result<Vec<Value>, ApiError> {
-        let act = format!("list the {}", kind.plural);
-        let path = format!("{}?labelSelector={selector}", self.path(kind, ""));
-        let mut list = self.call(&act, Method::GET, &path, None).await?;
+        let request = self.collection(kind).list(&ListParams::default().labels(selector));
+        let mut list = self.call(&format!("list the {}", kind.plural), request).await?;
         let Some(Value::Array(mut items)) = list.get_mut("items").map(Value::take) else {
             return Ok(Vec::new());
         };
@@ -163,12 +131,13 @@ impl Api {
     /// Returns the stored object.
     pub(super) async fn write(&self, kind: Kind, object: &Value) -> Result<Value, ApiError> {
         let name = name_of(object);
-        let (verb, method, path) = if version_of(object).is_empty() {
-            ("create", Method::POST, self.path(kind, ""))
+        let body = object.to_string().into_bytes();
+        let (verb, request) = if version_of(object).is_empty() {
+            ("create", self.collection(kind).create(&PostParams::default(), body))
         } else {
-            ("update", Method::PUT, self.path(kind, name))
+            ("update", self.collection(kind).replace(name, &PostParams::default(), body))
         };
-        self.call(&format!("{verb} the {} {name}", kind.name), method, &path, Some(object)).await
+        self.call(&format!("{verb} the {} {name}", kind.name), request).await
     }
 
     /// Merges `patch` into the object `name`.
@@ -178,73 +147,80 @@ impl Api {
         name: &str,
         patch: &Value,
     ) -> Result<(), ApiError> {
-        let act = format!("update the {} {name}", kind.name);
-        self.call(&act, Method::PATCH, &self.path(kind, name), Some(patch)).await.map(drop)
+        let request =
+            self.collection(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch));
+        self.call(&format!("update the {} {name}", kind.name), request).await.map(drop)
     }
 
     /// Deletes `object`, unless it has changed since it was read.
     pub(super) async fn delete(&self, kind: Kind, object: &Value) -> Result<(), ApiError> {
         let name = name_of(object);
-        let act = format!("delete the {} {name}", kind.name);
-        let options = json!({
-            "propagationPolicy": "Background",
-            "preconditions": {
-                "uid": value_at(object, "/metadata/uid"),
-                "resourceVersion": version_of(object),
-            },
+        let options = DeleteParams::background().preconditions(Preconditions {
+            uid: Some(text_at(object, "/metadata/uid").to_owned()),
+            resource_version: Some(version_of(object).to_owned()),
         });
-        match self.call(&act, Method::DELETE, &self.path(kind, name), Some(&options)).await {
-            Err(error) if error.is_not_found() => Ok(()),
-            result => result.map(drop),
-        }
+        let request = self.collection(kind).delete(name, &options);
+        unless_missing(self.call(&format!("delete the {} {name}", kind.name), request).await)
+            .map(drop)
     }
 
-    /// Returns the path of the object `name`, or of the collection if `name` is empty.
-    pub(super) fn path(&self, kind: Kind, name: &str) -> String {
+    /// Runs `command` in `container` of `pod`. Returns its standard output if it succeeds.
+    pub(super) async fn exec(
+        &self,
+        pod: &str,
+        container: &str,
+        command: &[&str],
+    ) -> Result<String, ApiError> {
+        let act = format!("run a command in the pod {pod}");
+        let pods = kube::Api::<Pod>::default_namespaced(self.client.clone());
+        let options = AttachParams::default().container(container).stderr(false);
+        let run = async {
+            let started = pods.exec(pod, command.iter().copied(), &options).await;
+            let mut process = started.map_err(|error| ApiError::new(&act, &error))?;
+            let mut output = String::new();
+            let (Some(stdout), Some(status)) = (process.stdout(), process.take_status()) else {
+                return Err(ApiError::new(&act, &"it has no output"));
+            };
+            let read = stdout.take(OUTPUT_BYTES_MAX).read_to_string(&mut output).await;
+            read.map_err(|error| ApiError::new(&act, &error))?;
+            let status = status.await.unwrap_or_default();
+            if status.status.as_deref() == Some("Success") {
+                Ok(output)
+            } else {
+                Err(ApiError::new(&act, &status.message.as_deref().unwrap_or("it was cut off")))
+            }
+        };
+        timeout(EXEC_TIMEOUT, run).await.map_err(|_| ApiError::new(&act, &"it takes too long"))?
+    }
+
+    /// Returns the builder of the requests for the objects of `kind`.
+    fn collection(&self, kind: Kind) -> Request {
         let Kind { api_version, plural, .. } = kind;
         let root = if api_version.contains('/') { "apis" } else { "api" };
-        let path = format!("/{root}/{api_version}/namespaces/{}/{plural}/{name}", self.namespace);
-        path.trim_end_matches('/').to_owned()
-    }
-
-    /// Starts a request with the service account's present token.
-    pub(super) fn request(&self, act: &str) -> Result<hyper::http::request::Builder, ApiError> {
-        let token = fs::read_to_string(&self.token_file)
-            .map_err(|error| ApiError::new(act, &format!("the token cannot be read: {error}")))?;
-        Ok(Request::builder().header(AUTHORIZATION, format!("Bearer {}", token.trim())))
+        Request::new(format!("/{root}/{api_version}/namespaces/{}/{plural}", self.namespace()))
     }
 
     async fn call(
         &self,
         act: &str,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
+        request: Result<hyper::Request<Vec<u8>>, request::Error>,
     ) -> Result<Value, ApiError> {
-        let is_patch = method == Method::PATCH;
-        let media_type = if is_patch { "application/merge-patch+json" } else { "application/json" };
-        let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
-        let request = self.request(act)?.method(method).header(CONTENT_TYPE, media_type).body(body);
         let request = request.map_err(|error| ApiError::new(act, &error))?;
-        let reply = self.client.call(&self.server, path, request, CALL_TIMEOUT).await;
-        let reply = reply.map_err(|error| ApiError::new(act, &error))?;
-        let document = serde_json::from_slice::<Value>(&reply.body);
-        if reply.status.is_success() {
-            return document.map_err(|error| ApiError::new(act, &error));
+        match timeout(CALL_TIMEOUT, self.client.request(request)).await {
+            Ok(Ok(object)) => Ok(object),
+            Ok(Err(kube::Error::Api(status))) => {
+                Err(ApiError { status: Some(status.code), ..ApiError::new(act, &status.message) })
+            }
+            Ok(Err(error)) => Err(ApiError::new(act, &error)),
+            Err(_) => Err(ApiError::new(act, &"Kubernetes does not respond")),
         }
-        let why = match &document {
-            Ok(status) => text_at(status, "/message").to_owned(),
-            Err(_) => format!("Kubernetes responds with {}", reply.status),
-        };
-        Err(ApiError { status: Some(reply.status), ..ApiError::new(act, &why) })
     }
 }
 
-/// Returns TLS settings that trust the CAs in `ca_file`.
-pub(super) fn trusting(ca_file: &Path) -> Result<Tls, String> {
-    let authorities = fs::read_to_string(ca_file).map_err(|error| error.to_string())?;
-    let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own: None };
-    let tls = Tls::default();
-    tls.set(Some(Arc::new(Certificates::read(pem).map_err(|error| error.to_string())?)));
-    Ok(tls)
+/// Turns the error for an object that does not exist into `None`.
+fn unless_missing(result: Result<Value, ApiError>) -> Result<Option<Value>, ApiError> {
+    match result {
+        Err(error) if error.status == Some(NOT_FOUND) => Ok(None),
+        result => result.map(Some),
+    }
 }

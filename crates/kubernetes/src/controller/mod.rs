@@ -4,7 +4,7 @@
 //! and reports. A round keeps nothing for the next one that could not be lost, so the process may
 //! be killed at any point.
 //!
-//! - `api` calls Kubernetes. `nodes` asks the nodes, over HTTP or through `exec`.
+//! - `api` calls Kubernetes. `nodes` asks the nodes, over HTTP or in their pods.
 //! - `round` holds what one round has read. `review` checks the edited file.
 //! - `actions` performs a decision. `template` derives the objects of a new node from the other
 //!   nodes, and `routes` updates the objects that lead to the nodes.
@@ -12,7 +12,6 @@
 
 mod actions;
 mod api;
-mod exec;
 mod explain;
 mod nodes;
 mod report;
@@ -25,7 +24,6 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use paxosd_config::Env;
 use paxosd_core::rollout::{Action, Controller, Lease, LeaseWatch};
 use paxosd_core::types::Instant;
 use serde_json::json;
@@ -58,26 +56,18 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(20);
 /// If an edit makes no progress for this long, its state becomes `waiting`.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Where the controller finds its credentials.
-#[derive(Debug, Clone)]
-pub struct Directories {
-    /// The directory of the pod's service account, with `token`, `ca.crt` and `namespace`.
-    pub account: PathBuf,
-    /// The directory with `token` and `ca.crt` for the nodes. It may be empty or missing.
-    pub monitoring: PathBuf,
-}
-
-/// Runs the controller until the future is dropped.
+/// Runs the controller until the future is dropped. `monitoring_dir` may have the files `token` and
+/// `ca.crt`, with which the controller asks the nodes.
 ///
 /// # Errors
 /// When this process does not run in a pod with a service account.
-pub async fn run(directories: Directories, env: &Env) -> Result<Infallible, ConnectError> {
-    let api = Api::in_cluster(directories.account, env)?;
+pub async fn run(monitoring_dir: PathBuf) -> Result<Infallible, ConnectError> {
+    let api = Api::in_cluster()?;
     info!(namespace = api.namespace(), "following the ConfigMap {CONFIG_MAP}");
     let clock = Clock::start();
     let mut process = Process {
         api,
-        monitoring_dir: directories.monitoring,
+        monitoring_dir,
         clock,
         controller: Controller::default(),
         lease_watch: LeaseWatch::default(),
@@ -103,7 +93,6 @@ pub async fn run(directories: Directories, env: &Env) -> Result<Infallible, Conn
 }
 
 /// The state of the running controller.
-#[derive(Debug)]
 struct Process {
     api: Api,
     monitoring_dir: PathBuf,

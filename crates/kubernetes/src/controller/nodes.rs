@@ -6,15 +6,16 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use paxosd_config::Config;
-use paxosd_http::{Address, Bearer, HttpClient, Tls};
+use paxosd_http::tls::Pem;
+use paxosd_http::{Address, Bearer, Certificates, ClientLimits, HttpClient, Tls, TlsMode};
 use tracing::{debug, warn};
 
-use super::api::{Api, CLIENT_LIMITS, trusting};
-use super::exec::exec;
+use super::api::Api;
 use super::round::Round;
 use crate::json::{name_of, text_at};
 use crate::objects::{Objects, paxosd_container};
@@ -23,11 +24,17 @@ use crate::workload::Workload;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
+const CLIENT_LIMITS: ClientLimits = ClientLimits {
+    connect_timeout: Duration::from_secs(1),
+    idle_timeout: Duration::from_secs(5),
+    idle_per_node_max: 1,
+    answer_bytes_max: 4 << 20,
+};
+
 /// The path of the program in the image.
 const PROGRAM: &str = "/usr/local/bin/paxosd";
 
 /// Asks the nodes during one round.
-#[derive(Debug)]
 pub(super) struct NodeClient<'r> {
     api: &'r Api,
     objects: &'r Objects,
@@ -55,7 +62,7 @@ impl<'r> NodeClient<'r> {
         let pod = Workload::named(self.objects, question.deployment)?.pod?;
         let container = text_at(paxosd_container(pod), "/name");
         let command = [PROGRAM, "get", &question.node.name, question.path];
-        let output = exec(self.api, name_of(pod), container, &command).await;
+        let output = self.api.exec(name_of(pod), container, &command).await;
         output.inspect_err(|error| warn!(%error, "a node does not respond")).ok()
     }
 }
@@ -77,7 +84,7 @@ impl AskNodes for NodeClient<'_> {
 /// `monitoring_dir`.
 fn http_client(config: &Config, monitoring_dir: &Path) -> Option<HttpClient> {
     let has_tls = !config.tls.ca_file.is_empty();
-    let tls = if has_tls { trusting(&monitoring_dir.join("ca.crt")).ok()? } else { Tls::default() };
+    let tls = if has_tls { trusting(&monitoring_dir.join("ca.crt"))? } else { Tls::default() };
     let client = HttpClient::with_tls(&CLIENT_LIMITS, tls);
     let checks_callers = !config.api.tokens_file.is_empty()
         || config.api.users
@@ -87,4 +94,13 @@ fn http_client(config: &Config, monitoring_dir: &Path) -> Option<HttpClient> {
     }
     let token = fs::read_to_string(monitoring_dir.join("token")).ok()?;
     Some(client.showing(Bearer::token(token.trim())?))
+}
+
+/// Returns TLS settings that trust the CAs in `ca_file`, or `None` if that file cannot be used.
+fn trusting(ca_file: &Path) -> Option<Tls> {
+    let authorities = fs::read_to_string(ca_file).ok()?;
+    let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own: None };
+    let tls = Tls::default();
+    tls.set(Some(Arc::new(Certificates::read(pem).ok()?)));
+    Some(tls)
 }
