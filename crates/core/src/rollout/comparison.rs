@@ -41,16 +41,22 @@ impl Comparison<'_> {
     }
 
     /// Returns whether the pod of `name` is outdated, or has a setting that waits for a restart.
+    /// The last pod of a Deployment that is scaled down may still respond, but needs no restart.
     pub(super) fn needs_restart(self, name: &str) -> bool {
         let file = self.observed.report(name).map(|report| report.file);
-        self.is_outdated(name) || file == Some(FileState::NeedsRestart)
+        (self.is_outdated(name) || file == Some(FileState::NeedsRestart))
+            && self.observed.pod(name) != Some(PodState::ScaledDown)
     }
 
-    /// Returns whether `name` is the leader, or an acceptor whose vote the leader counts on.
+    /// Returns whether `name` is the leader, or an acceptor whose vote the leader counts on. A
+    /// leader that is not ready may be about to stop, so then each running proposer counts too.
     pub(super) fn carries_quorum(self, name: &str) -> bool {
         self.observed.leader.as_ref().is_some_and(|leader| {
             let votes = self.has_role(name, Role::Acceptor) && !leader.unreached.contains(name);
-            votes || leader.name == name
+            let may_succeed = self.has_role(name, Role::Proposer)
+                && self.observed.is_running(name)
+                && !self.is_ready(&leader.name);
+            votes || may_succeed || leader.name == name
         })
     }
 
@@ -90,17 +96,8 @@ impl Comparison<'_> {
     /// Returns what must happen before a healthy node restarts. `away` are the nodes to which no
     /// link can be expected.
     pub(super) fn wait_before_turn(self, away: &Names) -> Option<Wait> {
-        // The next leader will need links that the present leader does not use. A node that is
-        // about to restart is not asked for them, because the restart may be what repairs them.
-        let lacks_link = |name: &str| {
-            let is_expected =
-                |other: &String| self.desired.nodes.contains_key(other) && !away.contains(other);
-            let report = self.observed.report(name);
-            report.is_some_and(|report| report.unlinked.iter().any(is_expected))
-        };
-        let unlinked = self.nodes_where(|name| !self.needs_restart(name) && lacks_link(name));
-        if !unlinked.is_empty() && !planted(Bug::RestartWithoutLinks) {
-            return Some(Wait::Unreached(unlinked));
+        if let Some(wait) = self.wait_for_links(away) {
+            return Some(wait);
         }
         if self.desired.file_change == FileChange::Unchecked {
             return None;
@@ -124,16 +121,52 @@ impl Comparison<'_> {
         first_follower.or(first_other).unwrap_or(&leader.name).clone()
     }
 
-    /// Waits until each role has a remaining node that works. The members do not show whether the
-    /// successor of a proposer or of a client node has started.
-    pub(super) fn wait_for_each_role(self) -> Option<Wait> {
-        let roles = [Role::Proposer, Role::Learner, Role::Client];
-        let wait = roles.into_iter().find_map(|role| {
+    /// Returns what must happen before a leaving node stops, and before a change is complete.
+    pub(super) fn wait_before_stop(self) -> Option<Wait> {
+        let wait = self.wait_for_file_and_members();
+        if self.desired.leaving.is_empty() {
+            wait
+        } else {
+            wait.or_else(|| self.wait_for_successors())
+        }
+    }
+
+    /// Waits until the remaining nodes can do the work of the leaving nodes. The members do not
+    /// show whether the successor of a proposer or of a client node has started.
+    fn wait_for_successors(self) -> Option<Wait> {
+        let away = self.nodes_where(|name| self.observed.is_away(name));
+        let wait = [Role::Proposer, Role::Learner, Role::Client].into_iter().find_map(|role| {
             let nodes = self.nodes_where(|name| self.has_role(name, role));
-            let are_all_away = nodes.iter().all(|name| self.observed.is_away(name));
-            self.wait_for_away(&nodes).filter(|_| are_all_away)
+            let missing: Names = nodes.intersection(&away).cloned().collect();
+            // The log records an edit only when all proposers of the new file have confirmed it.
+            // Until then, it also needs the confirmations of the leaving proposers.
+            let is_needed = role == Role::Proposer || missing == nodes;
+            self.wait_for_away(&missing).filter(|_| is_needed)
         });
+        let leader = self.observed.leader.as_ref();
+        let is_leader_leaving = leader.is_some_and(|it| self.desired.leaving.contains(&it.name));
         wait.filter(|_| !planted(Bug::StopBeforeSuccessor))
+            .or_else(|| self.wait_for_links(&away).filter(|_| is_leader_leaving))
+    }
+
+    /// Waits for the links that the next leader will need, and that the present leader does not
+    /// use. `away` are the nodes to which no link can be expected. A node that will restart before
+    /// the leader is not asked for its links, because the restart may be what repairs them.
+    fn wait_for_links(self, away: &Names) -> Option<Wait> {
+        let lacks_link = |name: &str| {
+            let is_expected =
+                |other: &String| self.desired.nodes.contains_key(other) && !away.contains(other);
+            let report = self.observed.report(name);
+            report.is_some_and(|report| report.unlinked.iter().any(is_expected))
+        };
+        let is_leader_away =
+            self.observed.leader.as_ref().is_some_and(|it| away.contains(&it.name));
+        let will_restart =
+            |name: &str| !is_leader_away && self.needs_restart(name) && self.is_managed(name);
+        let unlinked = self
+            .nodes_where(|name| !away.contains(name) && !will_restart(name) && lacks_link(name));
+        let is_missing = !unlinked.is_empty() && !planted(Bug::RestartWithoutLinks);
+        is_missing.then_some(Wait::Unreached(unlinked))
     }
 
     fn wait_for_file(self) -> Option<Wait> {

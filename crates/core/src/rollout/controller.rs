@@ -148,7 +148,8 @@ fn admit(situation: &Situation, listing: &Listing, observed: &Observed) -> Resul
 }
 
 /// Waits until a node has accepted the file. Nodes fall back on the accepted copy, so it must not
-/// be replaced by a file that they cannot use, such as one that names a missing certificate.
+/// be replaced by a file that they cannot use, such as one that names a missing certificate. A
+/// file that replaces all nodes has no witness, so that change takes two edits, or the script.
 ///
 /// The first file cannot be compared with a copy. So it needs the leader as its witness, which
 /// shows that the cluster works with that file.
@@ -158,11 +159,8 @@ fn wait_for_witness(situation: &Situation, listing: &Listing, observed: &Observe
         (None, Some(leader)) => [leader.name.clone()].into(),
         (Some(_), _) => listing.keys().filter(|name| observed.is_running(name)).cloned().collect(),
     };
-    // A file that replaces all nodes has no witness until its nodes have been created.
-    let replaces_all = without_deployment(listing, observed).len() == listing.len();
-    let is_witnessed = witnesses.iter().any(|name| observed.has_file(name))
-        || replaces_all && situation.ledger.is_some()
-        || planted(Bug::AcceptUnusableFile);
+    let is_witnessed =
+        witnesses.iter().any(|name| observed.has_file(name)) || planted(Bug::AcceptUnusableFile);
     if is_witnessed {
         None
     } else if witnesses.is_empty() {

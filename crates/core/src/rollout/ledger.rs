@@ -132,9 +132,10 @@ impl Ledger {
         Ok(next)
     }
 
-    /// Records that the objects of the node `name` exist. Forgets any other node with its id.
+    /// Records that the objects of the node `name` exist. Forgets any other node with its id,
+    /// unless that node has left a volume, whose name must not be used again.
     pub fn mark_created(&mut self, name: &str, identity: Identity) {
-        self.0.retain(|_, entry| entry.identity.id != identity.id);
+        self.0.retain(|_, entry| entry.identity.id != identity.id || entry.stage == Stage::Removed);
         self.0.insert(name.to_owned(), Entry { identity, stage: Stage::Created });
     }
 
@@ -212,6 +213,13 @@ mod tests {
         assert_eq!(admit(&[("learner9", 20)], &[], &["learner9"]), name("learner9"));
         assert!(matches!(admit(&[("learner9", 7)], &[], &[]), Err(Reuse::Id { .. })));
         assert!(matches!(admit(&[("client9", 9)], &[], &[]), Err(Reuse::InUse { .. })));
+    }
+
+    #[test]
+    fn a_removed_name_stays_used_when_a_person_gives_its_id_to_another_node() {
+        let ledger = admit(&[("learner9", 7)], &["learner9"], &[]).unwrap();
+        assert!(ledger.at_stage(Stage::Created).contains("learner9"));
+        assert_eq!(ledger.at_stage(Stage::Removed), names(&["learner1"]));
     }
 
     #[test]

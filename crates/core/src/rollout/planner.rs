@@ -76,7 +76,7 @@ impl Planner {
             self.away_since.entry(name).or_insert(now);
         }
         let earlier = self.confirmed.take();
-        if observed.is_file_written && cluster.wait_for_file_and_members().is_none() {
+        if observed.is_file_written && cluster.wait_before_stop().is_none() {
             let file_version = observed.file_version.clone();
             let earlier = earlier.filter(|earlier| earlier.file_version == file_version);
             self.confirmed = earlier.or(Some(Confirmed { at: now, file_version }));
@@ -127,13 +127,14 @@ impl Planner {
 
     /// Starts the nodes that do not run, and replaces the outdated pods that serve nobody.
     fn start(&self, cluster: Comparison<'_>) -> Option<Step> {
-        let Comparison { desired, observed, .. } = cluster;
+        let Comparison { now, desired, observed } = cluster;
+        // During an election, nobody knows which pods the quorum needs.
+        let is_known = observed.leader.is_some()
+            || !self.has_seen_leader && !self.expects_leader(now, desired, observed);
         let is_stopped =
             |name: &str| matches!(observed.pod(name), None | Some(PodState::ScaledDown));
-        let is_unused = |name: &str| {
-            let is_known = observed.leader.is_some() || !self.has_seen_leader;
-            is_known && !cluster.is_ready(name) && !cluster.carries_quorum(name)
-        };
+        let is_unused =
+            |name: &str| is_known && !cluster.is_ready(name) && !cluster.carries_quorum(name);
         let names = match desired.operator {
             Operator::Controller => return None,
             Operator::Script => cluster.nodes_where(|name| {
@@ -229,7 +230,8 @@ impl Planner {
     }
 
     /// Chooses a node that has been away for a while, because the restart may repair it. An
-    /// acceptor that is not ready may still vote, so it restarts only if no other node is away.
+    /// acceptor that is not ready may still vote, so it restarts only if no other node is away,
+    /// and under the same conditions as a healthy node.
     fn choose_away_node(
         &self,
         cluster: Comparison<'_>,
@@ -242,7 +244,9 @@ impl Planner {
         };
         let is_harmless = |name: &&String| {
             !cluster.carries_quorum(name)
-                || away.len() == 1 && cluster.can_spare(leader, name)
+                || away.len() == 1
+                    && cluster.can_spare(leader, name)
+                    && cluster.wait_before_turn(away).is_none()
                 || planted(Bug::RestartUnreadyVoter)
         };
         away.iter().filter(has_settled).find(is_harmless).cloned()
@@ -254,7 +258,7 @@ impl Planner {
         if leaving.is_empty() {
             return None;
         }
-        if let Some(wait) = self.wait_for_confirmation(cluster).or(cluster.wait_for_each_role()) {
+        if let Some(wait) = self.wait_for_confirmation(cluster) {
             return Some(Step::Wait(wait));
         }
         Some(match leaving.iter().find(|name| cluster.is_managed(name)) {
@@ -282,12 +286,54 @@ impl Planner {
     }
 
     /// Waits until the leader has confirmed the members in two observations that are far enough
-    /// apart, with the same version of the file.
+    /// apart, with the same version of the file. The successors of the leaving nodes must work in
+    /// both, because the leader records an edit only a moment after the last proposer has started.
     fn wait_for_confirmation(&self, cluster: Comparison<'_>) -> Option<Wait> {
         let is_confirmed = self.confirmed.as_ref().is_some_and(|confirmed| {
             cluster.now.since(confirmed.at) >= CONFIRMATION_INTERVAL
                 || planted(Bug::StopAfterOneConfirmation)
         });
-        cluster.wait_for_file_and_members().or((!is_confirmed).then_some(Wait::Confirmation))
+        cluster.wait_before_stop().or((!is_confirmed).then_some(Wait::Confirmation))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rollout::{Deployment, DesiredNode, FileState, Members, NodeReport};
+
+    #[test]
+    fn the_leader_does_not_restart_while_a_hand_made_successor_lacks_a_link() {
+        let mut desired = Desired {
+            operator: Operator::Controller,
+            file_change: FileChange::Topology,
+            nodes: BTreeMap::new(),
+            leaving: Names::new(),
+        };
+        let mut observed = Observed { is_file_written: true, ..Observed::default() };
+        for name in ["leader", "successor", "acceptor"] {
+            let role = if name == "acceptor" { Role::Acceptor } else { Role::Proposer };
+            let node = DesiredNode { roles: [role].into(), must_be_member: false };
+            desired.nodes.insert(name.to_owned(), node);
+            let unlinked = (name == "successor").then(|| "acceptor".to_owned()).into_iter();
+            let report = NodeReport { file: FileState::NeedsRestart, unlinked: unlinked.collect() };
+            let deployment = Deployment {
+                pod: PodState::Ready,
+                is_outdated: false,
+                is_managed: name == "leader",
+                report: Some(report),
+            };
+            observed.deployments.insert(name.to_owned(), deployment);
+        }
+        observed.leader = Some(Leader {
+            name: "leader".to_owned(),
+            unreached: Names::new(),
+            spare_votes: 0,
+            members: Some(Members::default()),
+        });
+
+        let step = Planner::new(SETTLE_TIME).plan(Instant::from_nanos(0), &desired, &observed);
+
+        assert_eq!(step, Step::Wait(Wait::Unreached(["successor".to_owned()].into())));
     }
 }

@@ -126,7 +126,9 @@ pub struct Leader {
     pub unreached: Names,
     /// How many of the acceptors that the leader reaches could stop without ending the quorum.
     pub spare_votes: usize,
-    /// The members, or `None` while a change of the members is pending or under way.
+    /// The members, or `None` while a change of the members is under way, or a proposer of the
+    /// desired file reports a pending edit. The leader's own report is not enough, because a leader
+    /// does not see an edit that removes it.
     pub members: Option<Members>,
 }
 
