@@ -28,6 +28,7 @@
 //! - [`story`]: shows a run as a page.
 //! - [`museum`]: planted bugs, and how many seeds it takes to notice each.
 //! - [`model`]: a model checker: the same code in every state within small bounds.
+//! - [`rollout`]: a separate model of Kubernetes, which tests the planner of rollouts.
 //! - [`costs`]: what fixed scenarios send and write.
 
 mod acceptor_host;
@@ -64,6 +65,7 @@ mod report;
 mod restored;
 pub mod rng;
 mod roles;
+pub mod rollout;
 pub mod runner;
 mod slow;
 mod split;

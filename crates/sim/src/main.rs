@@ -1,5 +1,6 @@
 //! `cargo sim`: runs seeds, and says which broke a rule and how to repeat them. `cargo sim check`
 //! checks recorded histories. `cargo sim model` explores every state within small bounds.
+//! `cargo sim rollout` runs the model of Kubernetes.
 #![expect(clippy::print_stdout, reason = "a command line tells on standard output")]
 
 mod check;
@@ -11,7 +12,7 @@ use clap::{Parser, Subcommand};
 use sim::model::{self, Outcome};
 use sim::plan::Plan;
 use sim::runner::{self, Summary};
-use sim::{Keeps, story};
+use sim::{Keeps, rollout, story};
 
 /// Simulates a whole cluster for each seed and checks every event.
 #[derive(Debug, Parser)]
@@ -62,6 +63,21 @@ enum Verb {
         #[arg(long)]
         quick: bool,
     },
+    /// Tests the planner of rollouts against a model of Kubernetes.
+    Rollout {
+        /// Runs only this seed, and prints its story.
+        #[arg(long, conflicts_with_all = ["seeds", "from", "fresh"])]
+        seed: Option<u64>,
+        /// How many seeds to run.
+        #[arg(long, default_value_t = 10_000)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// Chooses the first seed at random, so that every run tries others.
+        #[arg(long, conflicts_with = "from")]
+        fresh: bool,
+    },
 }
 
 fn main() -> ExitCode {
@@ -69,6 +85,10 @@ fn main() -> ExitCode {
     match &arguments.verb {
         Some(Verb::Check { files }) => return check::run(files),
         Some(Verb::Model { quick }) => return exit(explore(*quick)),
+        Some(Verb::Rollout { seed: Some(seed), .. }) => return exit(tell_rollout(*seed)),
+        Some(Verb::Rollout { seed: None, seeds, from, fresh: is_fresh }) => {
+            return exit(run_rollouts(if *is_fresh { fresh() } else { *from }, *seeds));
+        }
         None => {}
     }
     match plan(&arguments) {
@@ -102,6 +122,31 @@ fn plan(arguments: &Arguments) -> Result<Option<Plan>, String> {
 
 fn exit(holds: bool) -> ExitCode {
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the story of one seed of the model of Kubernetes, and returns whether all rules hold.
+fn tell_rollout(seed: u64) -> bool {
+    let run = rollout::run(seed, true);
+    for line in &run.story {
+        println!("{line}");
+    }
+    if let Some(violation) = &run.violation {
+        println!("seed {seed} breaks a rule: {}", violation.detail);
+    }
+    run.violation.is_none()
+}
+
+/// Runs seeds of the model of Kubernetes, prints the coverage, and returns whether all rules hold.
+fn run_rollouts(from: u64, seeds: u64) -> bool {
+    let summary = rollout::run_many(from, seeds);
+    for (kind, count) in &summary.coverage {
+        println!("{count:>9}  {kind}");
+    }
+    for (seed, violation) in &summary.failures {
+        println!("{}; see `cargo sim rollout --seed {seed}`", violation.detail);
+    }
+    println!("{seeds} seeds from {from} on, {} broken", summary.failures.len());
+    summary.failures.is_empty()
 }
 
 fn explore(quick: bool) -> bool {

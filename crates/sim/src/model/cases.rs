@@ -7,6 +7,7 @@ use super::{
     restores, rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
+use crate::rollout::first_seeds_hold;
 use crate::{bulk, distance, fleet, mounts, slow};
 
 /// A case, and the bug that it shows.
@@ -398,4 +399,22 @@ pub const CASES: &[Case] = &[
         bug: Bug::HideChainEnd,
         play: archive::stores::a_chain_that_has_lost_a_part_is_not_live,
     },
+    Case { bug: Bug::RestartBesideAwayNode, play: first_seeds_hold::<100> },
+    Case { bug: Bug::TrustReadyPod, play: first_seeds_hold::<500> },
+    Case { bug: Bug::RestartUnreadyVoter, play: first_seeds_hold::<2_000> },
+    Case { bug: Bug::RestartWithoutLinks, play: first_seeds_hold::<1_000> },
+    Case { bug: Bug::RestartDuringChange, play: first_seeds_hold::<1_000> },
+    Case { bug: Bug::RestartWithoutLeader, play: first_seeds_hold::<2_000> },
+    Case { bug: Bug::RestartNeededVoter, play: first_seeds_hold::<200> },
+    Case { bug: Bug::StopMember, play: first_seeds_hold::<500> },
+    Case { bug: Bug::IgnoreLateFile, play: first_seeds_hold::<200> },
+    Case { bug: Bug::StopAfterOneConfirmation, play: first_seeds_hold::<2_000> },
+    Case { bug: Bug::StopBeforeSuccessor, play: first_seeds_hold::<1_000> },
+    Case { bug: Bug::TouchHandMadeNode, play: first_seeds_hold::<500> },
+    Case { bug: Bug::RecreateDeletedNode, play: first_seeds_hold::<100> },
+    Case { bug: Bug::ReuseVolume, play: first_seeds_hold::<500> },
+    Case { bug: Bug::AcceptUnusableFile, play: first_seeds_hold::<100> },
+    Case { bug: Bug::ActWithOtherImage, play: first_seeds_hold::<100> },
+    Case { bug: Bug::ActWhileScaledDown, play: first_seeds_hold::<1_000> },
+    Case { bug: Bug::TakeHeldLease, play: first_seeds_hold::<100> },
 ];

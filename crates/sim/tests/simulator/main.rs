@@ -4,5 +4,6 @@ mod check;
 mod histories;
 mod judges;
 mod model;
+mod rollout;
 mod seeds;
 mod story;
