@@ -14,6 +14,7 @@
 //! - [`http`]: the HTTP server and client, and the links between nodes.
 //! - [`etcd`]: the messages of etcd's API, and what they mean for the keys. Pure code.
 //! - [`survey`]: asks all nodes for their state, and says what is wrong.
+//! - `paxosd_kubernetes`, which is not exported: changes a cluster on Kubernetes.
 //! - [`node`]: runs the roles of one node: connects the core with links and disk.
 //! - [`api`]: the routes that callers see.
 //! - [`daemon`]: starts the nodes of a process and their API.

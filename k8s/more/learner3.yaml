@@ -1,5 +1,5 @@
-# A third learner. It counts when you add it to the ConfigMap; docs/operate/kubernetes.md shows
-# how. For another one, change the name, NODE_ID and the port.
+# A third learner. It counts when you add it to the ConfigMap. Only a cluster without the
+# controller needs this file. For another node, change the name, NODE_ID and the port.
 
 apiVersion: v1
 kind: Service

@@ -47,8 +47,11 @@ missing() {
 configure() {
     mkdir "$state"
     openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /O=system:masters/CN=cluster \
-        -addext 'subjectAltName=IP:198.18.77.11,IP:10.96.0.1' \
         -keyout "$state/cluster.key" -out "$state/cluster.crt" 2>/dev/null
+    # As in other clusters, the server does not show the certificate of the CA. rustls refuses that.
+    openssl req -x509 -key "$state/cluster.key" -days 2 -subj /CN=kube-apiserver \
+        -CA "$state/cluster.crt" -CAkey "$state/cluster.key" -addext basicConstraints=CA:FALSE \
+        -addext 'subjectAltName=IP:198.18.77.11,IP:10.96.0.1' -out "$state/server.crt"
     cat >"$state/kubeconfig" <<YAML
 apiVersion: v1
 kind: Config
@@ -78,7 +81,7 @@ start_machine() {
     local group
     mkdir -p "$state/$1/run/cni"
     cd -- "$state/$1"
-    cp -r "$here"/etc/* "$state"/{cluster.crt,cluster.key,kubeconfig,tls,callers} run/
+    cp -r "$here"/etc/* "$state"/{cluster.crt,cluster.key,server.crt,kubeconfig,tls,callers} run/
     ln "$state/paxosd" run/
     sed -i "s/NUMBER/$1/" run/{kubelet.yaml,pods.conflist}
     mv run/pods.conflist run/cni/

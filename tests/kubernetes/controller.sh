@@ -9,7 +9,7 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
 release=a5c74631
-pages=(docs/operate/kubernetes.md)
+pages=(docs/operate/controller.md)
 # Set once the cluster has TLS and tokens.
 token=
 
@@ -36,7 +36,8 @@ edit() {
     earlier_file=$(report '{.data.file}')
     printf '%s\n' "$@" >edit.sed
     say "$(<edit.sed)"
-    KUBE_EDITOR='sed -E -i -f edit.sed' kubectl edit configmap paxos-config -n paxos
+    KUBE_EDITOR='sed -E -i -f edit.sed' shown 'kubectl edit configmap paxos-config -n paxos' >/dev/null
+    expect 'configmap/paxos-config edited'
 }
 
 # reaches STATE [TEXT]: the report on the last edit gets this state, and a reason with this text.
@@ -178,7 +179,7 @@ leave_people_alone() {
         fail 'acceptor1 was started'
     kubectl scale deployment acceptor1 -n paxos --replicas=1
     kubectl delete deployment client3 -n paxos
-    reaches waiting 'somebody has deleted'
+    reaches waiting 'has been deleted'
     edit "$(without client3)"
     reaches applied
     printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' \
@@ -196,11 +197,15 @@ return_to_the_script() {
     local before
     deploy 4
     expect 'did not deploy'
-    bash -c "$(grep -o 'kubectl get configmap.*' <<<"$output")"
     before=$(pods)
-    deploy 0
+    shown "$(grep -o 'kubectl get configmap.*' <<<"$output")"
     [[ $(pods) == "$before" ]] || fail 'a node has restarted'
     reaches applied
+    shown "kubectl get configmap paxos-controller -n paxos -o 'jsonpath={.data.state}: {.data.reason}'"
+    expect 'applied: The file is in force'
+    shown 'kubectl logs -n paxos statefulset/paxos-controller --tail=20'
+    expect 'The file is in force'
+    every_command_ran
     ./cleanup-paxos-k8s.sh --data-of learner1 --yes
     ./cleanup-paxos-k8s.sh --yes
     repository
@@ -215,6 +220,7 @@ replace_learner() {
 }
 
 change_a_secured_cluster() {
+    pages=(docs/operate/kubernetes.md)
     shown 'paxosd token > node.key'
     token=$(grep -m 1 -E '^[^ ]{30,}$' <<<"$output")
     reaches applied

@@ -79,7 +79,7 @@ if ((number == 1)); then
         --etcd-servers=https://198.18.77.11:6001,https://198.18.77.12:6001,https://198.18.77.13:6001 \
         --etcd-cafile=tls/ca.crt --etcd-certfile="$caller.crt" --etcd-keyfile="$caller.key" \
         --advertise-address="$address" --service-cluster-ip-range=10.96.0.0/16 \
-        --tls-cert-file=cluster.crt --tls-private-key-file=cluster.key \
+        --tls-cert-file=server.crt --tls-private-key-file=cluster.key \
         --client-ca-file=cluster.crt --authorization-mode=RBAC \
         --kubelet-client-certificate=cluster.crt --kubelet-client-key=cluster.key \
         --kubelet-preferred-address-types=InternalIP \

@@ -142,8 +142,8 @@ roll_out_without_the_leader() {
     store_is_well
 }
 
-# helm.sh runs the page about Helm.
-mapfile -t pages < <(cd -- "$root" && pages | grep -vxF docs/operate/helm.md)
+# helm.sh and controller.sh run their own pages.
+mapfile -t pages < <(cd -- "$root" && pages | grep -vxE 'docs/operate/(helm|controller).md')
 
 # shellcheck disable=SC2016 # These are lines of the documents.
 {
@@ -175,6 +175,10 @@ mapfile -t pages < <(cd -- "$root" && pages | grep -vxF docs/operate/helm.md)
     sed -i 's/^  level: info /  level: debug /' config/cluster.yaml
     shown 'k8s/configmap.sh'
     soon config-applied paxosd_in client1 logs client1
+    KUBE_EDITOR="sed -i 's/level: debug /level: info /'" \
+        shown 'kubectl edit configmap paxos-config -n paxos'
+    expect 'configmap/paxos-config edited'
+    soon 'log.level: debug -> info' paxosd_in client1 logs client1
 
     edit_under_load
 

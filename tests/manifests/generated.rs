@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use serde_json::Value;
 use tempfile::TempDir;
 use testkit::documents::read;
 
@@ -52,6 +53,34 @@ fn more_nodes_of_each_role_keep_every_rule() {
     set.0.extend(Set::parse(&read("k8s/more/acceptor4.yaml")).0);
     check(&set);
     assert!(["acceptor4-tls", "gate-tls"].iter().all(|it| project.read(TLS).contains(it)));
+}
+
+#[test]
+fn no_budget_blocks_every_drain() {
+    let project = Project::new();
+    let is_kept = |line: &&str| !line.contains("{name: ") || line.contains("1, id:");
+    let text: String = configuration().split_inclusive('\n').filter(is_kept).collect();
+    assert_eq!(project.generate(&text, "").0, 0);
+    let set = project.base();
+    let demands: Vec<_> =
+        set.of("PodDisruptionBudget").map(|budget| &budget["spec"]["minAvailable"]).collect();
+    assert_eq!(demands, [0; 4].map(Value::from).each_ref());
+}
+
+#[test]
+fn no_gitops_tool_prunes_a_member_or_its_data() {
+    let has_data = |object: &&Value| {
+        let labels = &object["metadata"]["labels"];
+        labels["app"].is_string() && (labels["role"] == "acceptor" || labels["role"] == "learner")
+    };
+    let Set(objects) = super::base();
+    assert_eq!(objects.iter().filter(has_data).count(), 15);
+    for object in objects.iter().filter(has_data) {
+        let annotations = &object["metadata"]["annotations"];
+        let argo = annotations["argocd.argoproj.io/sync-options"].as_str().unwrap_or_default();
+        assert!(argo.contains("Prune=false"), "{object}");
+        assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled", "{object}");
+    }
 }
 
 #[test]

@@ -81,6 +81,12 @@ fn another_acceptor_or_learner_is_like_the_others() {
         let text = changes.iter().fold(text, |text, (old, new)| text.replace(old, new));
         let mut expected = Set::parse(&text).0;
         expected.retain(|it| it["metadata"]["name"].as_str().is_some_and(|it| it.starts_with(new)));
+        // The controller leaves alone what people have made from these files.
+        for object in &mut expected {
+            object["metadata"]["annotations"]
+                .as_object_mut()
+                .map(|it| it.remove("paxosd-generated"));
+        }
         assert_eq!(expected.len(), 3, "a Service, a claim and a Deployment");
         assert_eq!(Set::parse(&read(&format!("k8s/more/{new}.yaml"))).0, expected);
     }

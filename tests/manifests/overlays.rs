@@ -75,6 +75,28 @@ fn a_component_keeps_the_released_sizes_of_the_volumes() {
 
 #[test]
 #[ignore = "needs kubectl"]
+fn the_controller_gets_the_image_and_the_namespace_of_its_overlay_and_cannot_delete_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::os::unix::fs::symlink(path("k8s"), dir.path().join("k8s")).expect("a link");
+    let overlay = "resources: [k8s/base]\ncomponents: [k8s/controller, k8s/tls]\nnamespace: other\n\
+                   images: [{name: paxos-node, newTag: v7}]";
+    std::fs::write(dir.path().join("kustomization.yaml"), overlay).expect("a file");
+    let set = rendered(dir.path().to_str().expect("a path in UTF-8"));
+    assert_eq!(set.of("Deployment").count(), 10);
+    let controller = set.get("StatefulSet", "paxos-controller").expect("the controller");
+    assert_eq!(controller["metadata"]["namespace"], "other");
+    let pod = &controller["spec"]["template"];
+    assert_eq!(pod["spec"]["containers"][0]["image"], "paxos-node:v7");
+    assert_eq!(pod["metadata"]["labels"]["role"], Value::Null);
+    let role = set.get("Role", "paxos-controller").expect("its Role");
+    let rules = role["rules"].as_array().expect("rules").iter();
+    let of_claims = rules.filter(|rule| rule["resources"].to_string().contains("volumeclaims"));
+    let verbs: Vec<String> = of_claims.map(|rule| rule["verbs"].to_string()).collect();
+    assert_eq!(verbs, [r#"["list","create"]"#]);
+}
+
+#[test]
+#[ignore = "needs kubectl"]
 fn kustomize_leaves_the_base_as_it_is() {
     let set = rendered("k8s/base");
     let sorted = |Set(objects): Set| {

@@ -56,7 +56,7 @@ for folder in base overlays/minikube overlays/production overlays/three; do
         "$(grep -c '^kind: ' "$rendered/$name.yaml")"
 done
 
-validate "$rendered"/{base,minikube,production,three}.yaml
+validate "$rendered"/{base,minikube,production,three}.yaml k8s/controller/controller.yaml
 refuses "a number that is a text" 's/^  replicas: 1$/  replicas: one/' "is not of type 'integer'"
 refuses "a field that does not exist" 's/^  replicas: 1$/  replica: 1/' "'replica' was unexpected"
 refuses "a version that does not exist" 's/^apiVersion: policy\/v1$/apiVersion: policy\/v9/' \

@@ -32,6 +32,8 @@ mod observer;
 pub mod script;
 mod workload;
 
+use std::time::UNIX_EPOCH;
+
 use paxosd_core::types::Instant;
 
 /// The name of the `ConfigMap` with the configuration file.
@@ -50,17 +52,22 @@ const IMAGE_ANNOTATION: &str = "paxosd-image";
 /// Otherwise that takes up to 90 seconds.
 const REFRESH_ANNOTATION: &str = "paxosd-config";
 
-/// The monotonic clock that the planner is given.
+/// The clock that the planner is given. It is monotonic, and starts at the time since 1970, so that
+/// a stored instant has about the same meaning in the next process.
 #[derive(Debug, Clone, Copy)]
-struct Clock(std::time::Instant);
+struct Clock {
+    started: std::time::Instant,
+    started_at: Instant,
+}
 
 impl Clock {
     fn start() -> Self {
-        Self(std::time::Instant::now())
+        let since_1970 = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self { started: std::time::Instant::now(), started_at: Instant::from_nanos(0) + since_1970 }
     }
 
     fn now(self) -> Instant {
-        Instant::from_nanos(0) + self.0.elapsed()
+        self.started_at + self.started.elapsed()
     }
 }
 

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd_config::NodeConfig;
+use paxosd_config::{Config, NodeConfig};
 use paxosd_core::rollout::{Deployment, FileState, Leader, Members, Names, NodeReport, Observed};
 use paxosd_core::types::Role;
 use paxosd_survey::{Measured, MembersResponse, id_in};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::CONFIG_MAP;
 use crate::json::{name_of, version_of};
@@ -44,6 +45,8 @@ pub(crate) struct NodeState {
     is_leader: bool,
     missing_acceptors: Vec<String>,
     voters: Vec<u64>,
+    /// The change of the members that a proposer's file requests, if it is not in effect yet.
+    file: Option<IgnoredAny>,
     /// Older releases do not list their links.
     linked: Option<BTreeSet<u64>>,
     /// The digest of the last file that the node has accepted. Older releases do not send it.
@@ -112,15 +115,15 @@ impl Responses {
         responses
     }
 
-    /// Returns the planner's view. `digest` is that of the desired file. No Deployment is outdated
-    /// in the result, and all are managed.
+    /// Returns the planner's view. `desired` is the file that the nodes should have by now. No
+    /// Deployment is outdated in the result, and all are managed.
     pub(crate) fn observed(
         &self,
         objects: &Objects,
         placement: &Placement,
-        digest: Option<u64>,
+        desired: Option<&Config>,
     ) -> Observed {
-        let digest = digest.map(|digest| format!("{digest:016x}"));
+        let digest = desired.map(|config| format!("{:016x}", config.digest()));
         let deployments = objects.of_kind("Deployment").map(|object| {
             let name = name_of(object);
             let report = self.states.get(name).map(|state| NodeReport {
@@ -134,11 +137,11 @@ impl Responses {
             is_file_written: true,
             file_version: objects.get("ConfigMap", CONFIG_MAP).map_or("", version_of).to_owned(),
             deployments: deployments.collect(),
-            leader: self.leader(placement),
+            leader: self.leader(placement, desired),
         }
     }
 
-    fn leader(&self, placement: &Placement) -> Option<Leader> {
+    fn leader(&self, placement: &Placement, desired: Option<&Config>) -> Option<Leader> {
         let name = self.leader.clone()?;
         let state = self.states.get(&name)?;
         let is_missed = |node: &NodeConfig| state.missing_acceptors.contains(&node.name);
@@ -147,7 +150,11 @@ impl Responses {
         unreached.extend(missed.map(|(deployment, _)| deployment.clone()));
         let needed = state.voters.len() / 2 + 1;
         let spare_votes = state.voters.len().saturating_sub(state.missing_acceptors.len() + needed);
-        let members = self.members.as_ref().and_then(settled_members);
+        // A leader does not see an edit that removes it, so all listed proposers are asked.
+        let is_listed = |name: &str| desired.is_none_or(|config| config.named(name).is_some());
+        let has_pending_edit =
+            self.states.iter().any(|(name, state)| state.file.is_some() && is_listed(name));
+        let members = self.members.as_ref().filter(|_| !has_pending_edit).and_then(settled_members);
         Some(Leader { name, unreached, spare_votes, members })
     }
 }
@@ -182,11 +189,11 @@ impl NodeState {
     }
 }
 
-/// Returns the members, unless a change is pending or under way. Only the leader reports the unused
+/// Returns the members, unless a change is under way. Only the leader reports the unused
 /// acceptors, and only while no change can still bring them in.
 fn settled_members(response: &MembersResponse) -> Option<Members> {
     let is_changing = response.change.as_ref().is_some_and(|change| !change.given_up);
-    if is_changing || response.file.is_some() || response.unused_acceptors.is_none() {
+    if is_changing || response.unused_acceptors.is_none() {
         return None;
     }
     let names: Names = response.acceptors.iter().chain(&response.learners).cloned().collect();
@@ -195,7 +202,31 @@ fn settled_members(response: &MembersResponse) -> Option<Members> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_config::Env;
+
     use super::*;
+    use crate::accepted::parse_file;
+    use crate::fixture::{shipped_file, without_node};
+
+    #[test]
+    fn the_members_are_not_settled_while_a_listed_proposer_has_a_pending_edit() {
+        let desired = parse_file(&without_node(&shipped_file(), "proposer1"), &Env::new()).unwrap();
+        let is_settled = |with_edit: &str| {
+            let state = |name: &str| {
+                let file = (name == with_edit).then_some(IgnoredAny);
+                (name.to_owned(), NodeState { file, ..NodeState::default() })
+            };
+            let members = MembersResponse { unused_acceptors: Some(vec![]), ..Default::default() };
+            let responses = Responses {
+                states: ["proposer1", "proposer2"].map(state).into(),
+                leader: Some("proposer1".to_owned()),
+                members: Some(members),
+            };
+            responses.leader(&Placement::new(), Some(&desired)).unwrap().members.is_some()
+        };
+        assert!(is_settled("proposer1"));
+        assert!(!is_settled("proposer2"));
+    }
 
     #[test]
     fn a_restart_that_an_earlier_file_needs_does_not_show_that_the_node_has_this_file() {

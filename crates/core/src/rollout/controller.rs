@@ -5,7 +5,7 @@
 //! and of other tools alone. Whenever it does not act, it has an [`Outcome`] to report.
 
 use super::ledger::{Ledger, Listing, Reuse, Stage};
-use super::planner::{Planner, SETTLE_TIME};
+use super::planner::{Confirmed, Planner, SETTLE_TIME};
 use super::state::{Desired, DesiredNode, FileChange, Names, Observed, Operator, PodState};
 use super::step::{Step, Wait};
 use crate::types::planted::{Bug, planted};
@@ -91,6 +91,21 @@ impl Default for Controller {
 }
 
 impl Controller {
+    /// Continues after a restart, with the first confirmation that the previous process has stored.
+    /// Otherwise a controller that never runs for a few seconds could never stop a node.
+    #[must_use]
+    pub fn resume(confirmed: Option<Confirmed>) -> Self {
+        let mut controller = Self::default();
+        controller.planner.confirmed = confirmed;
+        controller
+    }
+
+    /// Returns the first confirmation of the members, which should be stored for [`Self::resume`].
+    #[must_use]
+    pub const fn confirmed(&self) -> Option<&Confirmed> {
+        self.planner.confirmed.as_ref()
+    }
+
     /// Returns the next action. `observed` must hold only the Deployments of nodes.
     pub fn decide(&mut self, now: Instant, situation: &Situation, observed: &Observed) -> Action {
         let blocked = |obstacle| Action::Report(Outcome::Blocked(obstacle));

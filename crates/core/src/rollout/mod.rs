@@ -33,7 +33,7 @@ mod step;
 pub use self::controller::{Action, Controller, Obstacle, Outcome, Situation};
 pub use self::lease::{Lease, LeaseWatch};
 pub use self::ledger::{Identity, Ledger, Listing, Reuse, Stage};
-pub use self::planner::{CONFIRMATION_INTERVAL, Planner, SETTLE_TIME};
+pub use self::planner::{CONFIRMATION_INTERVAL, Confirmed, Planner, SETTLE_TIME};
 pub use self::state::{
     Deployment, Desired, DesiredNode, FileChange, FileState, Leader, Members, Names, NodeReport,
     Observed, Operator, PodState,

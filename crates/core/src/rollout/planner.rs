@@ -40,15 +40,16 @@ pub struct Planner {
     /// Since when each node has been away, without interruption.
     away_since: BTreeMap<String, Instant>,
     /// Since when the leader has confirmed the members, without interruption.
-    confirmed: Option<Confirmed>,
+    pub(super) confirmed: Option<Confirmed>,
 }
 
 /// The first of a series of observations in which the leader confirmed the members.
-#[derive(Debug)]
-struct Confirmed {
-    at: Instant,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Confirmed {
+    /// When that observation was made.
+    pub at: Instant,
     /// The version of the `ConfigMap` at that time.
-    file_version: String,
+    pub file_version: String,
 }
 
 impl Planner {

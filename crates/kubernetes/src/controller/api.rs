@@ -9,6 +9,7 @@ use kube::api::{
 };
 use kube::core::{Request, request};
 use kube::{Client, Config};
+use paxosd_http::client::with_causes;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
@@ -176,7 +177,7 @@ impl Api {
         let options = AttachParams::default().container(container).stderr(false);
         let run = async {
             let started = pods.exec(pod, command.iter().copied(), &options).await;
-            let mut process = started.map_err(|error| ApiError::new(&act, &error))?;
+            let mut process = started.map_err(|error| ApiError::new(&act, &with_causes(&error)))?;
             let mut output = String::new();
             let (Some(stdout), Some(status)) = (process.stdout(), process.take_status()) else {
                 return Err(ApiError::new(&act, &"it has no output"));
@@ -211,7 +212,7 @@ impl Api {
             Ok(Err(kube::Error::Api(status))) => {
                 Err(ApiError { status: Some(status.code), ..ApiError::new(act, &status.message) })
             }
-            Ok(Err(error)) => Err(ApiError::new(act, &error)),
+            Ok(Err(error)) => Err(ApiError::new(act, &with_causes(&error))),
             Err(_) => Err(ApiError::new(act, &"Kubernetes does not respond")),
         }
     }

@@ -100,7 +100,7 @@ fn describe_obstacle(obstacle: &Obstacle, round: &Round) -> String {
             )
         }
         Obstacle::Deleted(names) => format!(
-            "The file lists {}, but somebody has deleted the Deployment. The controller does not \
+            "The file lists {}, whose Deployment has been deleted. The controller does not \
              create a node twice. Delete the line, or run ./deploy-paxos-k8s.sh.",
             list(names)
         ),

@@ -22,7 +22,7 @@ mod template;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use paxosd_core::rollout::{Action, Controller, Lease, LeaseWatch};
 use paxosd_core::types::Instant;
@@ -69,7 +69,7 @@ pub async fn run(monitoring_dir: PathBuf) -> Result<Infallible, ConnectError> {
         api,
         monitoring_dir,
         clock,
-        controller: Controller::default(),
+        controller: None,
         lease_watch: LeaseWatch::default(),
         file_version: String::new(),
         last_progress: clock.now(),
@@ -97,7 +97,8 @@ struct Process {
     api: Api,
     monitoring_dir: PathBuf,
     clock: Clock,
-    controller: Controller,
+    /// `None` until the stored report has been read.
+    controller: Option<Controller>,
     lease_watch: LeaseWatch,
     /// The version of the `ConfigMap` in the last round.
     file_version: String,
@@ -121,8 +122,10 @@ impl Process {
             self.file_version.clone_from(&observed.file_version);
             self.last_progress = self.clock.now();
         }
-        let action =
-            self.controller.decide(self.clock.now(), &round.situation(is_paused), &observed);
+        let stored = || round.report.as_ref().and_then(|report| report.confirmed.clone());
+        let controller = self.controller.get_or_insert_with(|| Controller::resume(stored()));
+        let action = controller.decide(self.clock.now(), &round.situation(is_paused), &observed);
+        let confirmed = controller.confirmed().cloned();
         let (mut state, mut reason) = explain::describe(&action, &round);
         let mut is_event = false;
         if !matches!(action, Action::Report(_)) {
@@ -140,7 +143,7 @@ impl Process {
         if state == State::InProgress && !is_event && is_stalled {
             state = State::Waiting;
         }
-        let report = Report::new(state, &reason, &round, SystemTime::now());
+        let report = Report::new(state, &reason, confirmed, &round);
         report.publish(&self.api, &round, is_event).await?;
         // The nodes might apply a file that the controller rejects, so do not hurry that file.
         if state != State::Rejected && !is_paused {

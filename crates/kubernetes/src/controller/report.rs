@@ -5,6 +5,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use paxosd_core::rollout::Confirmed;
+use paxosd_core::types::Instant;
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
@@ -64,11 +66,19 @@ pub(super) struct Report {
     since: String,
     /// When the report was written, in seconds since 1970.
     heartbeat_s: u64,
+    /// The leader's first confirmation of the members, for the next process of the controller.
+    pub(super) confirmed: Option<Confirmed>,
 }
 
 impl Report {
     /// Creates the report on the file of `round`.
-    pub(super) fn new(state: State, reason: &str, round: &Round, now: SystemTime) -> Self {
+    pub(super) fn new(
+        state: State,
+        reason: &str,
+        confirmed: Option<Confirmed>,
+        round: &Round,
+    ) -> Self {
+        let now = SystemTime::now();
         let file = round.file_digest();
         let unchanged =
             round.report.as_ref().filter(|old| old.is(state, reason) && old.file == file);
@@ -77,7 +87,7 @@ impl Report {
             None => humantime::format_rfc3339_seconds(now).to_string(),
         };
         let heartbeat_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        Self { state, reason: shortened(reason), file, since, heartbeat_s }
+        Self { state, reason: shortened(reason), file, since, heartbeat_s, confirmed }
     }
 
     pub(super) fn parse(config_map: &Value) -> Option<Self> {
@@ -89,6 +99,10 @@ impl Report {
             file: text("/data/file").to_owned(),
             since: text("/data/since").to_owned(),
             heartbeat_s: text("/data/heartbeat").parse().ok()?,
+            confirmed: text("/data/confirmed").split_once(' ').and_then(|(version, nanos)| {
+                let at = Instant::from_nanos(nanos.parse().ok()?);
+                Some(Confirmed { at, file_version: version.to_owned() })
+            }),
         })
     }
 
@@ -110,7 +124,7 @@ impl Report {
         let same_reason = same_state.filter(|old| old.reason == self.reason);
         let is_fresh =
             |old: &Self| old.heartbeat_s.abs_diff(self.heartbeat_s) < HEARTBEAT_INTERVAL_S;
-        if same_reason.is_some_and(is_fresh) {
+        if same_reason.is_some_and(|old| is_fresh(old) && old.confirmed == self.confirmed) {
             return Ok(());
         }
         if same_reason.is_none() {
@@ -137,6 +151,9 @@ impl Report {
                 "heartbeat": self.heartbeat_s.to_string(),
             },
         });
+        if let Some(Confirmed { at, file_version }) = &self.confirmed {
+            set(&mut object, &["data", "confirmed"], format!("{file_version} {}", at.as_nanos()));
+        }
         if let Some(stored) = round.objects.get("ConfigMap", CONTROLLER) {
             set(&mut object, &["metadata", "resourceVersion"], version_of(stored));
         }

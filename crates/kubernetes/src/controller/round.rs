@@ -91,8 +91,7 @@ impl Round {
     }
 
     pub(super) fn observed(&self) -> Observed {
-        let digest = self.config().map(Config::digest);
-        let mut observed = self.responses.observed(&self.objects, &self.placement, digest);
+        let mut observed = self.responses.observed(&self.objects, &self.placement, self.config());
         for (name, deployment) in &mut observed.deployments {
             let Some(workload) = Workload::named(&self.objects, name) else { continue };
             deployment.is_managed = is_generated(workload.deployment);

@@ -152,8 +152,7 @@ impl Rollout {
         self.responses = Responses::collect(&self.objects, &change.placement, shell).await;
         let digest =
             change.config.as_ref().filter(|_| change.edit.is_some() && self.is_file_written);
-        self.observed =
-            self.responses.observed(&self.objects, &change.placement, digest.map(Config::digest));
+        self.observed = self.responses.observed(&self.objects, &change.placement, digest);
         self.observed.is_file_written = self.is_file_written;
         for (name, deployment) in &mut self.observed.deployments {
             deployment.is_outdated = !self.applied.contains(name)

@@ -52,10 +52,12 @@ enum Write {
 }
 
 impl ControllerPod {
-    /// Ends the process, which loses its memory. The next process starts at `wakes_at_s`.
+    /// Ends the process, which loses all memory but what it has stored in its report. The next
+    /// process starts at `wakes_at_s`.
     pub(super) fn sleep_until(&mut self, wakes_at_s: u64) {
-        *self =
-            Self { image: self.image, report: self.report.take(), wakes_at_s, ..Self::default() };
+        let decisions = Controller::resume(self.decisions.confirmed().cloned());
+        let report = self.report.take();
+        *self = Self { image: self.image, report, decisions, wakes_at_s, ..Self::default() };
     }
 
     /// Returns whether the controller is in the middle of an action.
