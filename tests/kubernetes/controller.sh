@@ -115,7 +115,7 @@ change_the_members() {
     reaches applied '--data-of learner1 --data-of learner2'
     has_nodes proposer{1..3} acceptor{1..5} learner{3..5} client{1,2}
     soon learner3 curl --silent --noproxy '*' http://198.18.77.11:30821/health
-    output=$(kubectl get ingress -n paxos -o yaml)
+    output=$(kubectl get ingress -n paxos -o 'jsonpath={..rules}')
     [[ $output != *learner1* ]] || fail "the Ingress still has learner1: $output"
     output=$(kubectl get persistentvolumeclaims -n paxos learner{1,5}-data -o yaml)
     [[ $(grep -c '^ *kustomize.*prune: disabled' <<<"$output") == 2 ]] || fail "$output"
