@@ -61,7 +61,7 @@ choose_image
 
 errors=$(mktemp)
 work=$(mktemp -d)
-trap 'release_lease; put_back_manifests; rm -rf -- "$errors" "$work"' EXIT
+trap 'stop_planner; release_lease; put_back_manifests; rm -rf -- "$errors" "$work"' EXIT
 target=k8s
 step=0
 
@@ -138,8 +138,7 @@ prepare_change() {
     find_earlier_options
     keep_manifests
     heading step_build
-    provide_image
-    heading step_apply
+    prepare_image
 }
 
 # show_result SCHEME NAME...: these removed nodes have left their volumes.

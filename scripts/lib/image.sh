@@ -7,6 +7,7 @@ sources=(Dockerfile Cargo.{toml,lock} src scripts/{optimize,strip}.sh dist/paxos
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4
 is_built=
+needs_delivery=
 # The image that each Deployment was seen to run with, and its sources, as we noted at it.
 declare -A image_of=() source_of=()
 # The Deployments of the manifests that exist, and are not left out.
@@ -141,13 +142,19 @@ runs_these_sources() {
     [[ -n $first ]] && image_id=${image_of[$first]} source_id=${source_of[$first]}
 }
 
-# provide_image: afterwards, the machines of the cluster can start it.
-provide_image() {
+# prepare_image: builds the image, unless the nodes run it already. The cluster does not change.
+prepare_image() {
     if runs_these_sources; then
         say image_is_current "$reference"
-        return
+    else
+        build_image
+        needs_delivery=yes
     fi
-    build_image
+}
+
+# deliver_image: afterwards, the machines of the cluster can start the image.
+deliver_image() {
+    [[ -n $needs_delivery ]] || return 0
     # From here on, the tag may name another image than the nodes run.
     if ((${#source_of[@]} > 0)); then
         kubectl annotate -n "$namespace" deployments -l role paxosd-source- >/dev/null

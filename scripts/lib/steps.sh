@@ -2,6 +2,8 @@
 # Runs `paxosd deploy-steps`, which decides on each step of a deployment, and carries out what it
 # asks for. crates/kubernetes/src/script/shell.rs describes the requests.
 
+# The process of `paxosd deploy-steps`, once it has started.
+planner_process=
 # The process that renews the Lease, while this script holds it.
 lease_keeper=
 # A third of the duration of the Lease.
@@ -11,7 +13,9 @@ lease_renewal_s=10
 serve_steps() {
     local request_mode request_input request_count request_word request_code request_words
     coproc planner { run_planner "$@"; }
+    planner_process=$!
     # Bash forgets the descriptors of a coprocess when it ends, even if a request is still unread.
+    [[ -n ${planner[1]-} ]] || fail 1 planner_ended
     exec {requests}<&"${planner[0]}" {replies}>&"${planner[1]}"
     while read_field request_mode && read_field request_input && read_field request_count; do
         request_words=()
@@ -31,6 +35,17 @@ serve_steps() {
     done
     fail 1 planner_ended
 }
+
+# stop_planner: in a container, it ignores the signal, and ends when its input does.
+stop_planner() {
+    [[ -n $planner_process ]] || return 0
+    local descriptor
+    for descriptor in ${replies-} ${planner[1]-}; do exec {descriptor}>&-; done
+    stop_process "$planner_process"
+}
+
+# stop_process ID: ends a child of this script, and waits for it.
+stop_process() { { kill "$1" && wait "$1"; } 2>/dev/null || true; }
 
 read_field() { IFS= read -r -d '' -u "$requests" "$1"; }
 
@@ -117,7 +132,14 @@ renew_lease() { change_lease /metadata/annotations/paxosd-follows "$SECONDS-$RAN
 keep_lease() {
     (
         exec {requests}<&- {replies}>&-
-        while sleep "$lease_renewal_s" && kill -0 "$$"; do renew_lease || true; done
+        trap 'stop_process "${sleeper-}"; exit' TERM
+        while kill -0 "$$"; do
+            sleep "$lease_renewal_s" &
+            sleeper=$!
+            wait "$sleeper" || true
+            sleeper=
+            ! kill -0 "$$" || renew_lease || true
+        done
     ) </dev/null >/dev/null 2>&1 3>&- &
     lease_keeper=$!
 }
@@ -125,6 +147,6 @@ keep_lease() {
 # release_lease: the controller goes on at once. Otherwise it would when the Lease has expired.
 release_lease() {
     [[ -n $lease_keeper ]] || return 0
-    kill "$lease_keeper" 2>/dev/null || true
+    stop_process "$lease_keeper"
     change_lease /spec/holderIdentity '' 2>/dev/null || true
 }

@@ -23,8 +23,8 @@ setup() {
         printf '%s 1 \n' "$name" >>"$STANDIN/deployments"
         printf '%s 1 1\n' "$name" >>"$STANDIN/deployments.next"
         printf '%s Pending ContainerCreating\n' "$name" >>"$STANDIN/pods"
+        document Deployment "$name" paxos-node:latest >>"$STANDIN/manifests"
     done
-    document Deployment other paxos-node:latest >"$STANDIN/manifests"
     printf 'minikube' >"$STANDIN/context"
 }
 
@@ -175,13 +175,13 @@ applied() { grep -c '^kubectl apply -f' "$STANDIN/calls"; }
         done
         document Ingress acceptor2
     } >"$STANDIN/manifests"
-    run deploy --tag 7
+    run deploy --tag 7 --overlay minikube
     [ "$status" -eq 0 ]
     in_order 'applied Namespace' 'applied Service' 'applied Ingress' 'name proposer1' 'apply' \
         'applied Deployment' 'name acceptor1' 'get deployments' 'annotate .*acceptor1' \
         'applied Deployment' 'name acceptor2' 'get deployments' 'annotate .*acceptor2'
     [ "$(grep -c 'image: paxos-node:7$' "$STANDIN/applied")" -eq 3 ]
-    [ "$(applied)" -eq 3 ]
+    [ "$(applied)" -eq 4 ]
     no_calls 'gone'
 }
 
@@ -196,7 +196,7 @@ in_staging() {
     in_staging acceptor1 acceptor2
     run deploy --tag 7 --timeout 5
     [ "$status" -eq 0 ]
-    in_order 'name acceptor1' 'get deployments -n staging' 'annotate -n staging .*acceptor1' \
+    in_order 'name acceptor1' 'get deployments.* -n staging' 'annotate -n staging .*acceptor1' \
         '^kubectl apply' 'name acceptor2' 'annotate -n staging .*acceptor2'
     no_calls '-n paxos'
     [[ $output == *'export PAXOS_NAMESPACE=staging'* ]]
@@ -387,6 +387,67 @@ roles() {
         'annotate'
 }
 
+@test "each option may be given twice" {
+    roles
+    local options=(--at-once --no-controller --optimize --rebuild --tag 7 --timeout 5
+        --overlay minikube --without acceptor3 --remove gone)
+    deploy "${options[@]}" "${options[@]}" --dry-run --dry-run
+    no_calls 'apply -f'
+    deploy "${options[@]}" "${options[@]}"
+    [ "$(applied)" -eq 1 ]
+}
+
+@test "a build, a push or an apply that fails ends the run" {
+    ready acceptor1 acceptor2
+    local verb
+    for verb in build push; do
+        printf '%s' "$verb" >"$STANDIN/docker_fails"
+        run deploy --registry registry.example.com
+        [[ $status -eq 7 && $output == *"$verb has failed"* && $output != *Next:* ]]
+        no_calls 'apply -f|rollout'
+    done
+    rm "$STANDIN/docker_fails"
+    printf '^apply -f\n' >"$STANDIN/denied"
+    run deploy
+    [[ $status -eq 1 && $output == *Forbidden* && $output != *Next:* ]]
+    [ "$(applied)" -eq 1 ]
+    no_calls rollout
+}
+
+@test "a short outage of Kubernetes between two restarts does not end the run" {
+    ready acceptor1 acceptor2
+    # shellcheck disable=SC2317 # The stand-in calls it.
+    on_call() {
+        [[ $1 != 'rollout restart'*acceptor1 ]] || touch "$STANDIN/outage"
+        [[ $1 != 'get deployments,'* ]] || ! rm "$STANDIN/outage" 2>/dev/null || exit 1
+    }
+    export -f on_call
+    deploy
+    in_order 'restart .*acceptor1' 'restart .*acceptor2'
+    on_call() { [[ $1 != 'rollout restart'* ]] || touch "$STANDIN/away"; }
+    run deploy --timeout 1 --tag 8
+    [[ $status -eq 3 && $output == *'was refused'* ]]
+}
+
+@test "a lost node gets the advice to leave it out, also if no other node changes" {
+    ready acceptor1 acceptor2
+    deploy
+    sed -i 's/^acceptor2 1 1/acceptor2 1 /' "$STANDIN/deployments"
+    run deploy --timeout 1
+    [[ $status -eq 1 && $output == *'acceptor2: '*'--without NAME'* ]]
+}
+
+@test "the script says so if its planner ends early" {
+    cat >"$STANDIN/paxosd" <<SCRIPT
+#!/usr/bin/env bash
+[[ \$1 != deploy-steps ]] || exit 0
+exec "$PAXOSD_BIN" "\$@"
+SCRIPT
+    chmod +x "$STANDIN/paxosd"
+    PAXOSD_BIN=$STANDIN/paxosd run deploy
+    [[ $status -eq 1 && $output == *'deploy-steps has ended before the last step'* ]]
+}
+
 @test "nothing is applied where kubectl does not say what is there" {
     ready acceptor1
     touch "$STANDIN/forbidden"
@@ -410,6 +471,9 @@ roles() {
 @test "the reason is told by whoever knows it best" {
     rm "$STANDIN/deployments.next"
     printf '%s 1 \n' proposer2 acceptor2 learner1 >>"$STANDIN/deployments"
+    for name in proposer2 acceptor2 learner1; do
+        document Deployment "$name" paxos-node:latest
+    done >>"$STANDIN/manifests"
     printf '%s\n' 'proposer1 Running CrashLoopBackOff' 'acceptor1 Pending  Unschedulable' \
         'acceptor2 Pending  Unschedulable' 'learner1 Pending ContainerCreating' >"$STANDIN/pods"
     printf 'first\npaxosd: port 3001 is in use\n\n' >"$STANDIN/log.proposer1"

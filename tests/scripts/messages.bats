@@ -17,10 +17,18 @@ table() {
 }
 
 @test "no message is missing and none is without use" {
-    cat "$ROOT"/*.sh "$ROOT"/scripts/lib/{common,target,survey,pods,overlay,image,plan,edit}.sh \
-        "$ROOT"/scripts/lib/controller.sh \
-        "$ROOT"/scripts/lib/{recall,manifests,volumes,refusals,apply,turns}.sh |
-        grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
+    local file
+    for file in "$ROOT"/*.sh "$ROOT"/scripts/lib/*.sh; do
+        [[ $file == */messages.sh ]] || grep -v "^ *#" "$file"
+    done >"$BATS_TEST_TMPDIR/code"
+    # In `paxosd deploy-steps`, each string of this form names a message or a function of the script.
+    grep -ohE '"[a-z]+(_[a-z]+)+"' "$ROOT"/crates/kubernetes/src/script/*.rs | tr -d '"' | sort -u \
+        >"$BATS_TEST_TMPDIR/requested"
+    sed -nE 's/^([a-z_]+)\(\) .*/\1/p' "$BATS_TEST_TMPDIR/code" | sort -u >"$BATS_TEST_TMPDIR/functions"
+    comm -23 "$BATS_TEST_TMPDIR"/{requested,functions} | sed 's/.*/say & /' >>"$BATS_TEST_TMPDIR/code"
+    # These keys have no underscore.
+    grep -ohE '"(renewing|unreadable)"' "$ROOT"/crates/kubernetes/src/script/*.rs | tr -d '"' |
+        sed 's/.*/say & /' >>"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
     # Every word that could be a key stands in one of these.
     grep -oE '[a-z][a-z0-9_]+' "$BATS_TEST_TMPDIR/code" | sort -u >"$BATS_TEST_TMPDIR/words"

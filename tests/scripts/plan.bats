@@ -103,6 +103,7 @@ This was a dry run' --dry-run
     rm "$STANDIN"/{running,stored/ConfigMap.*}
     refused 4 'nodes that the file lacks: acceptor'
     cp "$ROOT/config/cluster.yaml" config/
+    rm "$STANDIN/stored/PersistentVolumeClaim.learner1-data"
     printf 'paxos|pv1|learner1-data|Released|Delete|/tmp/hostpath-provisioner/paxos/learner1-data\n' \
         >"$STANDIN/volumes"
     refused 4 'would give it back to: learner1.'

@@ -1,34 +1,43 @@
 # shellcheck shell=bash disable=SC2154 # Bats sets `status` and `output`.
 # Plays the pods for deploy-paxos-k8s.sh. kustomize and the paxosd that makes the plan are real.
 
-# on_apply DOCUMENTS: each Deployment is ready at once, and each node gets the ConfigMap.
+# on_apply DOCUMENTS: each node gets the ConfigMap at once.
 on_apply() {
-    awk '/^kind: / { kind = $2 } kind == "Deployment" && /^  name: / { print $2, 1, 1 }' <<<"$1" \
-        >>"$STANDIN/deployments"
-    sort -u -o "$STANDIN/deployments" "$STANDIN/deployments"
-    [[ $1 != *'kind: ConfigMap'* ]] ||
-        sed '1,/^  cluster.yaml/d; s/^    //' k8s/base/01-configmap.yaml >"$STANDIN/running"
+    [[ $1 == *$'\nkind: ConfigMap\n'* ]] || return 0
+    sed '1,/^  cluster.yaml/d; s/^    //' k8s/base/01-configmap.yaml >"$STANDIN/running"
+    { "$PAXOSD_BIN" diff "$STANDIN"/running{,} --lines || true; } |
+        sed -n 's/^digest\t\(.*\)/paxosd_config_info{digest="\1"} 1/p' >"$STANDIN/metrics"
+}
+
+# metrics NAME: those of all nodes, and those of this node.
+metrics() {
+    printf '%s\n' "$(<"$STANDIN/metrics")"
+    [[ ! -e $STANDIN/metrics.$1 ]] || cat "$STANDIN/metrics.$1"
 }
 
 # report NAME: proposer1 leads. It has no link to a node whose Deployment has the text in `cutting`.
 report() {
-    local is_leader=false ids
-    ! cat "$STANDIN/report.$1" 2>/dev/null || return 0
+    local is_leader=false ids text
+    if [[ -e $STANDIN/report.$1 ]]; then
+        cat "$STANDIN/report.$1"
+        return
+    fi
     [[ $1 != proposer1 || -e $STANDIN/no_leader ]] || is_leader=true
-    ids=$({ grep -Lf "$STANDIN/cutting" "$STANDIN"/stored/Deployment.* || true; } |
-        xargs -r sed -n '/name: NODE_ID/{n; s/[^0-9]//gp}' | xargs | tr ' ' ,)
-    printf '{"is_leader":%s,"linked":[%s]}' "$is_leader" "$ids"
+    ids=$(awk 'NR == 1 { cutting = $0; next }
+        index($0, cutting) { is_cut[FILENAME] = 1 }
+        /name: NODE_ID/ { getline; gsub(/[^0-9]/, ""); id[FILENAME] = $0 }
+        END { for (file in id) if (!is_cut[file]) printf "%s,", id[file] }' \
+        "$STANDIN/cutting" "$STANDIN"/stored/Deployment.*)
+    text=$(metrics "$1")
+    text=${text//\"/\\\"}
+    printf '{"is_leader":%s,"linked":[%s],"metrics":"%s"}' "$is_leader" "${ids%,}" "${text//$'\n'/\\n}"
 }
 
 # answer VERB ARG...: what paxosd prints in a pod. The members are those of the file `members`.
 answer() {
     case $* in
-        *' /metrics')
-            "$PAXOSD_BIN" diff "$STANDIN"/running{,} --lines |
-                sed -n 's/^digest\t\(.*\)/paxosd_config_info{digest="\1"} 1/p'
-            [[ ! -e $STANDIN/metrics.$2 ]] || cat "$STANDIN/metrics.$2"
-            ;;
-        *' /members '*) printf 'null\t[]\t%s\n' "$(<"$STANDIN/members")" ;;
+        *' /metrics') metrics "$2" ;;
+        *' /members') cat "$STANDIN/members" ;;
         *' /view-logs?'*) report "$2" ;;
         why) printf 'what why says\n' ;;
     esac
@@ -37,7 +46,7 @@ answer() {
 play_pods() {
     KUSTOMIZE=$("$ROOT/tests/manifests/tools.sh")/kubectl-1.37
     export KUSTOMIZE
-    export -f on_apply answer report
+    export -f on_apply answer metrics report
     with_stand_ins
     cd "$BATS_TEST_TMPDIR" || return
     ln -s "$ROOT"/*.sh "$ROOT/scripts" .
@@ -54,7 +63,10 @@ deploy() {
 
 # acceptors NUMBER...: these vote.
 acceptors() {
-    printf '[%s]\t["learner1","learner2"]' "$(printf '"acceptor%s",' "$@")" >"$STANDIN/members"
+    local names
+    printf -v names '"acceptor%s",' "$@"
+    printf '{"epoch":1,"acceptors":[%s],"learners":["learner1","learner2"],"unused_acceptors":[]}' \
+        "${names%,}" >"$STANDIN/members"
 }
 
 # add_acceptor4 FILE
@@ -81,5 +93,5 @@ refused() {
     run deploy "${@:3}"
     printf '%s\n' "$output"
     [[ $status -eq $1 && $output == *"$2"* && $(files) == "$before" ]] &&
-        no_calls 'apply -f|delete|annotate|build|rollout'
+        no_calls 'apply -f|delete|annotate|build|rollout|^kubectl (create|replace|patch)'
 }

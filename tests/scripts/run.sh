@@ -9,7 +9,7 @@ here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd -- "$here/../.." && pwd)
 
 missing=()
-for tool in bats tmux timeout; do
+for tool in bats jq tmux timeout; do
     command -v "$tool" >/dev/null || missing+=("$tool")
 done
 # Older ones know no setup of a whole suite.
@@ -18,7 +18,7 @@ if command -v bats >/dev/null &&
     missing+=("bats 1.7 or newer")
 fi
 if ((${#missing[@]} > 0)); then
-    printf 'tests/scripts/run.sh: missing: %s (Debian: apt-get install bats tmux coreutils)\n' \
+    printf 'tests/scripts/run.sh: missing: %s (Debian: apt-get install bats jq tmux coreutils)\n' \
         "${missing[*]}" >&2
     exit 1
 fi

@@ -53,3 +53,12 @@ updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied
     run deploy
     [[ $status -eq 1 && $output == *'proposer3 does not run with the new file'* && -z $(updated) ]]
 }
+
+@test "the leader restarts last, and if it does not come back the script says how to go back" {
+    deploy
+    patch_pods workingDir /
+    printf proposer1 >"$STANDIN/stuck"
+    run deploy
+    [[ $status -eq 1 && $output == *'proposer1 did not come back'*'To go back'* ]]
+    [[ $(updated) == 'proposer2 '*' proposer3 proposer1' ]]
+}

@@ -22,7 +22,7 @@ const INHERITED_POD_FIELDS: [&str; 3] = ["imagePullSecrets", "nodeSelector", "to
 pub(super) async fn pause(shell: &mut Shell<'_>, options: &Options) -> Result<bool, Abort> {
     // A user who may not read StatefulSets cannot have installed a controller.
     let found = shell.try_get(&["statefulset", CONTROLLER])?;
-    if !found.is_success || found.stdout.trim().is_empty() {
+    if found.is_forbidden() || found.or_abort(UNAVAILABLE, "kubernetes_silent")?.trim().is_empty() {
         return Ok(false);
     }
     let holder = shell.read(&["lease_holder"])?;
@@ -58,16 +58,12 @@ pub(super) async fn pause(shell: &mut Shell<'_>, options: &Options) -> Result<bo
 pub(super) fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
     let proposer = change.wanted.pods().find(|pod| pod.role() == "proposer");
     let Some(proposer) = proposer.filter(|_| change.config.is_some()) else { return Ok(()) };
+    if !change.options.installs_controller && !change.has_controller {
+        return Ok(());
+    }
     let mut objects = match &change.manifests.controller {
         Some(of_overlay) => vec![of_overlay.object.clone()],
-        None if change.options.installs_controller || change.has_controller => {
-            let mut objects = parse_objects(&shell.read(&["controller_manifests"])?)?.into_values();
-            for object in &mut objects {
-                adapt(object, shell.namespace, proposer);
-            }
-            objects
-        }
-        None => return Ok(()),
+        None => default_objects(shell, change, proposer)?,
     };
     // The pod must also restart for a new image under the old name.
     let image_id = shell.read(&["print_image_id"])?;
@@ -86,6 +82,24 @@ pub(super) fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), A
         }
     }
     shell.say("controller_follows", &[shell.namespace])
+}
+
+/// Returns the objects of `k8s/controller`, for an overlay that lacks this component.
+fn default_objects(
+    shell: &mut Shell<'_>,
+    change: &Change<'_>,
+    proposer: Pod<'_>,
+) -> Result<Vec<Value>, Abort> {
+    let mut objects = parse_objects(&shell.read(&["controller_manifests"])?)?.into_values();
+    // A pod accepts all connections until a policy selects it. As the only policy, that of the
+    // controller would therefore cut the nodes off from each other.
+    if change.wanted.of_kind("NetworkPolicy").next().is_none() {
+        objects.retain(|object| kind_of(object) != "NetworkPolicy");
+    }
+    for object in &mut objects {
+        adapt(object, shell.namespace, proposer);
+    }
+    Ok(objects)
 }
 
 /// Moves `object` of `k8s/controller` into `namespace`, and makes its pod run like `proposer`.

@@ -37,8 +37,10 @@ impl Manifests {
     pub(super) fn parse(rendered: &str, namespace: &str) -> Result<Self, Abort> {
         let mut manifests = Self::default();
         for text in format!("\n{rendered}\n").split("\n---\n") {
-            let Some(object) = parse_objects(text)?.into_values().pop() else { continue };
-            let document = Document { text: format!("{}\n", text.trim_start()), object };
+            // The last line break may belong to a value.
+            let text = format!("{}\n", text.trim_start());
+            let Some(object) = parse_objects(&text)?.into_values().pop() else { continue };
+            let document = Document { text, object };
             let name = name_of(&document.object).to_owned();
             let is_ours = text_at(&document.object, "/metadata/namespace") == namespace;
             match kind_of(&document.object) {

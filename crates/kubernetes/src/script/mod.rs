@@ -84,6 +84,9 @@ async fn deploy(shell: &mut Shell<'_>, options: &Options) -> Result<(), Abort> {
     // The build has made the id of the image known.
     rollout.find_outdated(shell, &change)?;
     change.has_controller = controller::pause(shell, options).await?;
+    // This is the first change, because a pod that restarts may get the new image from now on.
+    shell.run(&["deliver_image"])?;
+    shell.run(&["heading", "step_apply"])?;
     rollout.run(shell, &change).await?;
     controller::update(shell, &change)?;
     let removed: Vec<&String> =

@@ -4,14 +4,17 @@
 use std::time::Duration;
 
 use paxosd_config::{Config, KnownCluster};
-use paxosd_core::rollout::{Desired, Names, Observed, Planner, PodState, SETTLE_TIME, Step};
+use paxosd_core::rollout::{
+    Desired, FileState, Identity, Names, Observed, Planner, PodState, SETTLE_TIME, Step,
+};
 use tokio::time::sleep;
 
 use super::change::{Change, DEPLOYED_FILE_ANNOTATION, OWN_NODES_ANNOTATION};
 use super::manifests::{apply, write};
-use super::shell::{Abort, FAILED, REFUSED, Shell, command};
+use super::shell::{Abort, FAILED, REFUSED, Shell, UNAVAILABLE, command, parse_objects};
 use super::waiting::Waiting;
 use crate::accepted::{Accepted, listing_of};
+use crate::edit::NodeChange;
 use crate::objects::Objects;
 use crate::observer::Responses;
 use crate::workload::Workload;
@@ -39,6 +42,8 @@ pub(super) struct Rollout {
     applied: Names,
     /// The applied nodes whose new image is recorded when they are back.
     returning: Names,
+    /// The nodes that this run has restarted because a setting waited for that.
+    restarted_for_settings: Names,
     waiting: Waiting,
 }
 
@@ -58,6 +63,7 @@ impl Rollout {
             stuck: Names::new(),
             applied: Names::new(),
             returning: Names::new(),
+            restarted_for_settings: Names::new(),
             waiting: Waiting::new(clock),
         };
         loop {
@@ -144,7 +150,7 @@ impl Rollout {
 
     /// Observes the cluster. Aborts if somebody else has edited the file since the plan was made.
     async fn observe(&mut self, shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
-        self.objects = shell.get(&["deployments,configmaps,pods"])?;
+        self.objects = self.read_objects(shell, change.options.timeout).await?;
         let expected = if self.is_file_written { &change.wanted } else { &change.running };
         if change.edit.is_some() && self.objects.file() != expected.file() {
             return Err(Abort::message(REFUSED, "edited_meanwhile", &[]));
@@ -159,9 +165,33 @@ impl Rollout {
                 && (self.with_other_image.contains(name)
                     || self.stuck.contains(name)
                     || !change.changed_fields(name).is_empty());
+            // If one restart has not helped, the planner would repeat it for ever.
+            if let Some(report) = &mut deployment.report
+                && report.file == FileState::NeedsRestart
+                && self.restarted_for_settings.contains(name)
+            {
+                report.file = FileState::InForce;
+            }
         }
         self.waiting.observe(&self.observed);
         Ok(())
+    }
+
+    /// Reads the objects for an observation. Kubernetes may fail to respond for `timeout`.
+    async fn read_objects(
+        &self,
+        shell: &mut Shell<'_>,
+        timeout: Duration,
+    ) -> Result<Objects, Abort> {
+        let mut first_failure = None;
+        loop {
+            let reply = shell.try_get(&["deployments,configmaps,pods"])?;
+            let now = self.clock.now();
+            if reply.is_success || now.since(*first_failure.get_or_insert(now)) >= timeout {
+                return parse_objects(&reply.or_abort(UNAVAILABLE, "kubernetes_silent")?);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     fn write_file(&mut self, shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
@@ -188,7 +218,7 @@ impl Rollout {
             shell.capture("", &[&annotate[..], &[&mark, "--overwrite"]].concat())?;
         }
         self.is_file_written = true;
-        self.waiting.on_step(None);
+        self.waiting.on_file_written();
         Ok(())
     }
 
@@ -256,6 +286,9 @@ impl Rollout {
             if self.observed.pod(name).is_none() {
                 shell.run(&["note_image", name])?;
             }
+            if self.observed.report(name).is_some_and(|it| it.file == FileState::NeedsRestart) {
+                self.restarted_for_settings.insert(name.clone());
+            }
         }
         self.returning.extend(new.iter().cloned());
         self.applied.extend(new);
@@ -312,11 +345,23 @@ impl Rollout {
         let Some(config) = &change.config else { return Ok(()) };
         let accepted = Accepted::of(&self.objects);
         let mut ledger = accepted.ledger.clone().unwrap_or_default();
-        for (name, identity) in listing_of(config) {
-            ledger.mark_created(&name, identity);
+        // A cluster of an earlier release has no ledger that knows the removed nodes.
+        for edited in change.edit.iter().flat_map(|edit| &edit.nodes) {
+            let node = &edited.node;
+            if edited.change == NodeChange::Remove && change.exists(&node.name) {
+                ledger.mark_created(&node.name, Identity { id: node.id, role: node.role });
+            }
         }
-        for name in change.removed.iter().filter(|name| !self.desired.leaving.contains(*name)) {
-            ledger.mark_removed(name, change.claimed.contains(name));
+        let listing = listing_of(config);
+        for (name, identity) in &listing {
+            ledger.mark_created(name, *identity);
+        }
+        // An interrupted run may have stopped some of these nodes.
+        for name in ledger.leaving(&listing) {
+            let is_stopped = change.removed.contains(&name) || self.observed.pod(&name).is_none();
+            if is_stopped && !self.desired.leaving.contains(&name) {
+                ledger.mark_removed(&name, change.claimed.contains(&name));
+            }
         }
         write(shell, &accepted.updated(config, &ledger, &change.env))
     }

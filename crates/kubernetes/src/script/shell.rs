@@ -58,6 +58,11 @@ impl Reply {
         line.trim().replace(char::is_control, "?")
     }
 
+    /// Returns whether Kubernetes has refused the call for lack of a permission.
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.stderr.contains("(Forbidden)")
+    }
+
     /// Returns the standard output, or aborts with `code` and the message `key` about the error.
     pub(super) fn or_abort(self, code: u8, key: &str) -> Result<String, Abort> {
         if self.is_success {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxosd_core::rollout::{CONFIRMATION_INTERVAL, Names, Observed, Wait};
+use paxosd_core::rollout::{CONFIRMATION_INTERVAL, Names, Observed, PodState, Wait};
 use paxosd_core::types::Instant;
 use tokio::time::sleep;
 
@@ -18,7 +18,7 @@ pub(super) struct Waiting {
     /// When each kind of wait first occurred. Each kind gets the whole timeout once, so a cluster
     /// that alternates between two kinds does not keep the script waiting for ever.
     began: BTreeMap<WaitKind, Instant>,
-    /// The node that the last step has restarted.
+    /// The node that has restarted last, unless other nodes were started or stopped since.
     restarted: Option<String>,
     /// The last leader that was seen.
     leader: Option<String>,
@@ -57,6 +57,11 @@ impl Waiting {
     pub(super) fn on_step(&mut self, restarted: Option<&str>) {
         self.began.clear();
         self.restarted = restarted.map(str::to_owned);
+    }
+
+    /// Records that the file was written. The node that has restarted last may still be away.
+    pub(super) fn on_file_written(&mut self) {
+        self.began.clear();
     }
 
     /// Prints the heading `key`, unless it has been printed before.
@@ -146,7 +151,8 @@ impl Waiting {
                 stop_restarts(shell, change, "not_back", names)
             }
             (Wait::NotReady(_), _) => {
-                if observed.deployments.values().any(|deployment| deployment.is_outdated) {
+                let is_ready = |name: &&String| observed.pod(name) == Some(PodState::Ready);
+                if !change.options.is_at_once && change.existing_nodes().iter().any(is_ready) {
                     shell.warn("others_left", &[])?;
                 }
                 Ok(Abort::Exit(FAILED))

@@ -1,0 +1,267 @@
+#!/usr/bin/env bats
+# Tests how deploy-paxos-k8s.sh installs the controller, pauses it, and keeps the accepted copy.
+
+load common
+load played
+
+setup() { play_pods; }
+
+CHANGE='^kubectl (apply -f|annotate|delete|rollout|create|replace)|^docker .*(push|load)'
+
+# field KIND.NAME FILTER: a field of an object that the script has written as JSON.
+field() { sed 1d "$STANDIN/stored/$1" | jq -j "$2"; }
+
+holder() { field Lease.paxos-rollout .spec.holderIdentity; }
+
+# hold_lease HOLDER: another program writes the Lease.
+hold_lease() {
+    printf -- '---\n{"kind":"Lease","metadata":{"name":"paxos-rollout","resourceVersion":"%s"},%s}\n' \
+        "$RANDOM" "\"spec\":{\"holderIdentity\":\"$1\",\"leaseDurationSeconds\":30}" >"$STANDIN/lease"
+    mv "$STANDIN/lease" "$STANDIN/stored/Lease.paxos-rollout"
+}
+
+edit_setting() { sed -i 's/timeout_ms: 300 /timeout_ms: 777 /' "$1"; }
+
+# during PATTERN COMMAND: runs the command at each call of kubectl that matches.
+during() {
+    export DURING=$1 ACTION=$2
+    on_call() { [[ ! $1 =~ $DURING ]] || eval "$ACTION"; }
+    export -f on_call hold_lease edit_setting
+}
+
+# start_deploy OPTION...: in a process group of its own, as a shell in a terminal would start it.
+start_deploy() {
+    : >"$STANDIN/calls"
+    set -m
+    env --default-signal=INT ./deploy-paxos-k8s.sh "$@" </dev/null >output 2>&1 3>&- &
+    group=$!
+    set +m
+}
+
+# ends_with CODE: the script ends like this, and leaves no process.
+ends_with() {
+    local code=0
+    wait "$group" || code=$?
+    cat output
+    [ "$code" -eq "$1" ]
+    until_true 2 is_group_empty
+}
+
+is_group_empty() { ! pgrep --pgroup "$group" --runstates D,R,S; }
+
+teardown() { [[ -z ${group:-} ]] || kill -- "-$group" 2>/dev/null || true; }
+
+@test "the controller is installed last, with the image, namespace and pull secrets of the nodes" {
+    mkdir k8s/overlays/ours
+    cat >k8s/overlays/ours/kustomization.yaml <<'YAML'
+resources: [../minikube]
+namespace: staging
+patches:
+  - target: {kind: Deployment}
+    patch: |-
+      - {op: add, path: /spec/template/spec/imagePullSecrets, value: [{name: our-registry}]}
+YAML
+    printf staging >"$STANDIN/namespace"
+    run deploy --overlay ours --registry registry.example.com --tag 7
+    [[ $status -eq 0 && $output == *'kubectl edit configmap paxos-config -n staging'* ]]
+    in_order 'name proposer3' 'written ConfigMap paxos-accepted' 'written RoleBinding' \
+        'written NetworkPolicy'
+    [ "$(calls "$CHANGE|^written" | tail -n 1)" = 'written StatefulSet paxos-controller' ]
+    local kind pod=(field StatefulSet.paxos-controller)
+    for kind in ServiceAccount Role RoleBinding NetworkPolicy StatefulSet; do
+        [ "$(field "$kind.paxos-controller" .metadata.namespace)" = staging ]
+    done
+    [ "$("${pod[@]}" '.spec.template.spec.containers[0].image')" = registry.example.com/paxos-node:7 ]
+    [ "$("${pod[@]}" '.spec.template.spec.imagePullSecrets[0].name')" = our-registry ]
+    [ "$("${pod[@]}" '.spec.template.metadata.annotations."paxosd-image"')" = "$(<"$STANDIN/image")" ]
+}
+
+@test "the controller's network policy is not installed as the only one" {
+    sed -i /09-network-policies/d k8s/base/kustomization.yaml
+    deploy
+    calls 'written StatefulSet'
+    no_calls NetworkPolicy
+}
+
+@test "a forbidden installation only warns, and creates no pod without permissions" {
+    printf '"kind":"Role"\n' >"$STANDIN/denied_kinds"
+    printf '^get statefulset\n' >"$STANDIN/denied"
+    run deploy
+    [[ $status -eq 0 && $output == *'controller could not be installed'*Forbidden*Next:* ]]
+    [[ $output != *'the controller follows'* ]]
+    no_calls 'written (StatefulSet|Lease)'
+}
+
+@test "--no-controller installs none, but one that exists is paused and updated" {
+    deploy --no-controller
+    no_calls 'written .* paxos-(controller|rollout)'
+    calls 'written ConfigMap paxos-accepted'
+    deploy
+    deploy --no-controller --tag 7 --at-once
+    in_order 'written Lease' 'applied Deployment' 'written StatefulSet'
+    [ "$(field StatefulSet.paxos-controller '.spec.template.spec.containers[0].image')" = paxos-node:7 ]
+}
+
+@test "the controller of an overlay keeps its patches, and also comes last" {
+    cat >>k8s/overlays/minikube/kustomization.yaml <<'YAML'
+  - target: {kind: StatefulSet}
+    patch: |-
+      - {op: add, path: /spec/template/spec/priorityClassName, value: ours}
+components: [../../controller]
+YAML
+    deploy --no-controller --tag 7
+    no_calls StatefulSet
+    calls 'applied RoleBinding'
+    deploy --tag 7
+    [ "$(calls "$CHANGE|^written" | tail -n 1)" = 'written StatefulSet paxos-controller' ]
+    no_calls 'applied StatefulSet|written Role'
+    [ "$(field StatefulSet.paxos-controller \
+        '.spec.template.spec | .priorityClassName + " " + .containers[0].image')" = 'ours paxos-node:7' ]
+}
+
+@test "a cluster of machines gets no controller and no accepted copy" {
+    printf paxos-three >"$STANDIN/namespace"
+    run deploy --overlay three
+    [[ $status -eq 0 && $output != *controller* ]]
+    calls 'applied name machine1'
+    no_calls '^written'
+}
+
+@test "the Lease is taken before the first change, and released after success and after failure" {
+    deploy
+    touch Cargo.lock
+    start_deploy --at-once
+    ends_with 0
+    [[ $(calls "$CHANGE|^written" | sed -n 2p) == 'written Lease paxos-rollout' ]]
+    in_order '^docker build' 'written Lease' ' load$' 'rollout restart' 'written StatefulSet' \
+        'patch lease'
+    [ -z "$(holder)" ]
+    printf '^apply -f\n' >"$STANDIN/denied"
+    start_deploy
+    ends_with 1
+    in_order '^kubectl replace' 'written Lease' 'apply -f'
+    [ -z "$(holder)" ]
+}
+
+@test "nothing changes in a dry run, or if the controller cannot be paused" {
+    deploy
+    edit_setting config/cluster.yaml
+    refused 0 'set election.timeout_ms' --dry-run
+    no_calls lease
+    touch Cargo.lock
+    printf '^create\n' >"$STANDIN/denied"
+    run deploy
+    [[ $status -eq 3 && $output == *'controller cannot be paused'*Forbidden* ]]
+    no_calls 'apply -f|annotate|load'
+    rm "$STANDIN/denied"
+    during '^get statefulset' 'exit 1'
+    run deploy
+    [ "$status" -eq 3 ]
+    no_calls "$CHANGE"
+}
+
+@test "the script waits for a Lease that another program holds" {
+    deploy
+    hold_lease paxos-controller-0
+    start_deploy
+    until_true 60 grep -q 'finished its change: paxos-controller-0' output
+    has_asked_again() { (($(calls 'get lease' | wc -l) >= 3)); }
+    until_true 20 has_asked_again
+    no_calls "$CHANGE"
+    hold_lease ''
+    ends_with 0
+}
+
+@test "a lost Lease stops the run, and stays with its new holder" {
+    deploy
+    touch Cargo.lock
+    during '^rollout restart' 'hold_lease other'
+    run deploy
+    [[ $status -eq 1 && $output == *'controller is no longer paused'* ]]
+    [ "$(calls 'rollout restart' | wc -l)" -eq 1 ]
+    [ "$(holder)" = other ]
+}
+
+@test "the Lease is renewed during a wait, and Ctrl-C releases it" {
+    deploy
+    touch Cargo.lock
+    printf proposer2 >"$STANDIN/stuck"
+    start_deploy
+    until_true 60 grep -q '… proposer2' output
+    : >"$STANDIN/calls"
+    until_true 20 calls 'written Lease'
+    [[ $(holder) == 'deploy-paxos-k8s.sh on '* ]]
+    kill -INT -- "-$group"
+    ends_with 130
+    [ -z "$(holder)" ]
+}
+
+@test "Ctrl-C before the plan is accepted puts the manifests back" {
+    local before
+    edit_setting config/cluster.yaml
+    before=$(files)
+    # shellcheck disable=SC2016 # The stand-in expands it.
+    during '^kustomize' '! grep -q "timeout_ms: 777" k8s/base/01-configmap.yaml ||
+        { touch "$STANDIN/on_trial" && sleep 60; }'
+    start_deploy
+    until_true 60 test -e "$STANDIN/on_trial"
+    kill -INT -- "-$group"
+    ends_with 130
+    [ "$(files)" = "$before" ]
+}
+
+@test "the accepted copy follows the file, and remembers a removed node that had a volume" {
+    nodes() { field ConfigMap.paxos-accepted .data.nodes; }
+    deploy
+    [ "$(nodes | grep -c ' created$')" -eq 10 ]
+    # As an earlier release has deployed it.
+    rm "$STANDIN/stored/ConfigMap.paxos-accepted"
+    add_acceptor4 config/cluster.yaml
+    sed -i '/name: acceptor3,/d; /name: client2,/d' config/cluster.yaml
+    acceptors 1 2 4
+    deploy
+    diff <(field ConfigMap.paxos-accepted '.data."cluster.yaml"') "$STANDIN/running"
+    [ "$(field ConfigMap.paxos-accepted '.data | keys | join(" ")')" = 'cluster.yaml nodes' ]
+    nodes | grep -x 'acceptor3 6 acceptor removed'
+    nodes | grep -x 'acceptor4 11 acceptor created'
+    [[ $(nodes) != *client2* ]]
+}
+
+@test "the next run records a removal that an interrupted run has finished" {
+    deploy
+    sed -i '/name: acceptor3,/d' config/cluster.yaml
+    acceptors 1 2
+    printf '^replace\n' >"$STANDIN/denied"
+    run deploy
+    [ "$status" -eq 3 ]
+    calls 'delete .*deployment/acceptor3'
+    rm "$STANDIN/denied"
+    deploy
+    field ConfigMap.paxos-accepted .data.nodes | grep -x 'acceptor3 6 acceptor removed'
+}
+
+@test "after an edit of the ConfigMap, the script warns and says how to fetch the file" {
+    local fetch="kubectl get configmap paxos-config -n paxos -o 'jsonpath={.data.cluster\\.yaml}'"
+    fetch+=' >config/cluster.yaml'
+    deploy
+    edit_setting "$STANDIN/running"
+    refused 0 'config/cluster.yaml would replace that edit' --dry-run
+    [[ $output == *'777 -> 300'*"$fetch"* ]]
+    add_acceptor4 "$STANDIN/running"
+    refused 4 "$fetch"
+    eval "$fetch"
+    refused 0 'no pod restarts' --dry-run
+    [[ $output != *'would replace'* ]]
+}
+
+@test "an edit of the ConfigMap during the run stops it, and is not overwritten" {
+    deploy
+    touch Cargo.lock
+    # shellcheck disable=SC2016 # The stand-in expands it.
+    during '^rollout restart' 'edit_setting "$STANDIN/running"'
+    run deploy
+    [[ $status -eq 4 && $output == *'edited the ConfigMap during this run'* ]]
+    [ "$(calls 'rollout restart' | wc -l)" -eq 1 ]
+    no_calls 'applied ConfigMap'
+    [ -z "$(holder)" ]
+}
