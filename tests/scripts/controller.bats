@@ -121,6 +121,8 @@ YAML
 
 @test "a cluster of machines gets no controller and no accepted copy" {
     printf paxos-three >"$STANDIN/namespace"
+    # The played pods know only the ids of single nodes.
+    touch "$STANDIN/no_leader"
     run deploy --overlay three
     [[ $status -eq 0 && $output != *controller* ]]
     calls 'applied name machine1'
