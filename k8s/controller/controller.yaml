@@ -74,7 +74,9 @@ subjects:
   - kind: ServiceAccount
     name: paxos-controller
 ---
-# The controller asks the nodes for their state, also where an overlay has closed their ports.
+# The controller asks the nodes for their state, also where an overlay has closed their ports. If
+# your overlay deletes the policies of the base, delete this one too: alone, it would let only the
+# controller reach the nodes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -10,6 +10,9 @@ metadata:
   labels:
     app: learner1
     role: learner
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes:
     - ReadWriteOnce

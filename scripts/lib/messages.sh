@@ -363,6 +363,12 @@ message no_controller 'warning: the controller could not be installed or updated
     'aviso: não foi possível instalar ou atualizar o controlador, então altere o cluster apenas com este script: %s'
 message controller_follows 'the controller follows each edit: kubectl edit configmap paxos-config -n %s' \
     'o controlador segue cada edição: kubectl edit configmap paxos-config -n %s'
+message controller_silent 'warning: the controller does not report, so it may not follow edits of the ConfigMap. To see why:
+  kubectl describe statefulset,pod -n %s -l app=paxos-controller
+  kubectl logs -n %s paxos-controller-0' \
+    'aviso: o controlador não informa o seu estado, então talvez não siga as edições do ConfigMap. Para ver por quê:
+  kubectl describe statefulset,pod -n %s -l app=paxos-controller
+  kubectl logs -n %s paxos-controller-0'
 message still_in_overlay 'the file no longer lists %s; remove it from the overlay %s too' \
     'o arquivo não lista mais %s; remova-o também do overlay %s'
 message old_volume 'the new node %s needs an empty volume, but an old one exists. If "paxosd members" does not list the node, delete it:

@@ -18,7 +18,7 @@ use testkit::documents::source_folders;
 #[test]
 fn every_command_can_be_typed_as_shown() {
     check(100, commands, |_, command| {
-        let error = Cli::parse_line(words(command)).err()?;
+        let error = Cli::definition().try_get_matches_from(words(command)).err()?;
         let is_fine = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
         (!is_fine && words(command).get(1).is_none_or(|it| it != "help"))
             .then(|| error.kind().to_string())
@@ -46,8 +46,9 @@ fn every_option_is_one_of_the_command_that_names_it() {
         let in_group = file.strip_prefix("crates/cli/src/commands/");
         let verb = in_group.and_then(|path| path.split(['/', '.']).nth(1));
         let verb = verb.and_then(|verb| program.find_subcommand(verb)).unwrap_or(&program);
-        // The scripts and the alerts also name options of their own, and of other programs.
-        let is_known = !file.starts_with("crates/") || has_option(verb, option);
+        // The scripts, the alerts and the controller also name options of other programs.
+        let names_others = !file.starts_with("crates/") || file.starts_with("crates/kubernetes/");
+        let is_known = names_others || has_option(verb, option);
         (!is_known).then(|| format!("`{}` has no such option", verb.get_name()))
     });
 }

@@ -212,6 +212,15 @@ YAML
     [ "$(files)" = "$before" ]
 }
 
+@test "the script says that edits are followed only if the controller has reported" {
+    touch "$STANDIN/silent_controller"
+    run deploy
+    [[ $status -eq 0 && $output == *'does not report'* && $output != *'the controller follows'* ]]
+    rm "$STANDIN/silent_controller"
+    run deploy
+    [[ $status -eq 0 && $output == *'the controller follows'* ]]
+}
+
 @test "the accepted copy follows the file, and remembers a removed node that had a volume" {
     nodes() { field ConfigMap.paxos-accepted .data.nodes; }
     deploy

@@ -250,6 +250,15 @@ in_staging() {
     in_order 'applied ConfigMap' 'name acceptor1' 'name acceptor2'
 }
 
+@test "the file stays old if the last node does not come back with the new program" {
+    ready acceptor1 acceptor2
+    document ConfigMap paxos-config >>"$STANDIN/manifests"
+    printf acceptor2 >"$STANDIN/stuck"
+    run deploy --tag 7 --timeout 1
+    [[ $status -eq 1 && $output == *'acceptor2 did not come back'* ]]
+    no_calls 'applied ConfigMap'
+}
+
 @test "a volume that cannot grow keeps its size, and the upgrade goes on" {
     ready learner1
     local name

@@ -164,6 +164,15 @@ impl Rules<'_> {
             });
             self.claim(node);
         }
+        // A pod must also start if there is no controller.
+        let sources = ["paxos-accepted", "paxos-controller"]
+            .map(|name| json!({"configMap": {"name": name, "optional": true}}));
+        wanted.push(json!({"name": "controller", "projected": {"sources": sources}}));
+        let mount = &named(&container["volumeMounts"], "controller")["mountPath"];
+        let variable = &named(&container["env"], "PAXOSD_CONTROLLER_DIR")["value"];
+        self.expect(mount.is_string() && mount == variable, || {
+            format!("Deployment {name}: mounts the accepted file at {mount}, not {variable}")
+        });
         if self.flavour == Flavour::MinikubeTls {
             wanted.push(json!({"name": "access", "secret": {"secretName": "paxos-access"}}));
             // Its own, so that it cannot play another node.

@@ -19,16 +19,16 @@ pub(crate) struct ControllerArgs {
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of the script")]
 pub(crate) struct DeployStepsArgs {
     /// The namespace of the nodes.
-    #[arg(long)]
+    #[arg(long, value_name = "NAME")]
     pub(crate) namespace: String,
     /// The name of the overlay.
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
     pub(crate) overlay: String,
     /// The user has named the overlay.
     #[arg(long)]
     pub(crate) overlay_named: bool,
     /// How many seconds to wait for each thing.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "S")]
     pub(crate) timeout: u64,
     /// Restart all nodes at the same time.
     #[arg(long)]

@@ -122,7 +122,8 @@ impl Planner {
             || desired.operator == Operator::ScriptAtOnce;
         let is_healthy = cluster.nodes_where(|name| observed.is_away(name)).is_empty();
         let has_outdated = !cluster.nodes_where(|name| cluster.is_outdated(name)).is_empty();
-        let can_wait = !is_urgent && has_outdated && (is_healthy || self.has_restarted);
+        // Once the restarts have begun, the file also waits until the last node is back.
+        let can_wait = !is_urgent && if is_healthy { has_outdated } else { self.has_restarted };
         (!can_wait).then_some(Step::WriteFile)
     }
 

@@ -1,5 +1,5 @@
-//! Publishes the state of the edit: in the `ConfigMap` `paxos-controller`, as an Event of the edited
-//! `ConfigMap`, and in the log.
+//! Publishes the state of the edit: in the `ConfigMap` `paxos-controller`, as an Event of the
+//! edited `ConfigMap`, and in the log.
 //!
 //! The nodes mount that `ConfigMap`, which is how `paxosd why` and the metrics learn the state.
 

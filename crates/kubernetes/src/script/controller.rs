@@ -1,5 +1,7 @@
 //! Pauses the controller while the script works, and installs or updates it at the end.
 
+use std::time::Duration;
+
 use paxosd_core::rollout::LeaseWatch;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -9,6 +11,7 @@ use super::change::Change;
 use super::manifests::try_write;
 use super::rollout::POLL_INTERVAL;
 use super::shell::{Abort, Shell, UNAVAILABLE, parse_objects};
+use crate::accepted::digest_of;
 use crate::json::{array_at_mut, kind_of, set};
 use crate::lease::{LEASE, LEASE_DURATION, lease_object, parse_lease};
 use crate::objects::Pod;
@@ -16,6 +19,9 @@ use crate::{CONTROLLER, Clock, IMAGE_ANNOTATION};
 
 /// The fields of the proposers' pods that the controller needs to pull and run the same image.
 const INHERITED_POD_FIELDS: [&str; 3] = ["imagePullSecrets", "nodeSelector", "tolerations"];
+
+/// How long the script waits for the first report of the controller.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes the Lease if there is a controller, and returns whether there is one. The script renews
 /// the Lease from then on, and releases it when it exits.
@@ -55,7 +61,7 @@ pub(super) async fn pause(shell: &mut Shell<'_>, options: &Options) -> Result<bo
 
 /// Gives the controller the image of the nodes. A cluster works without it, so a failure is only a
 /// warning.
-pub(super) fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
+pub(super) async fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
     let proposer = change.wanted.pods().find(|pod| pod.role() == "proposer");
     let Some(proposer) = proposer.filter(|_| change.config.is_some()) else { return Ok(()) };
     if !change.options.installs_controller && !change.has_controller {
@@ -81,7 +87,32 @@ pub(super) fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), A
             return shell.warn("no_controller", &[&reply.last_error()]);
         }
     }
-    shell.say("controller_follows", &[shell.namespace])
+    if has_reported(shell, change).await? {
+        shell.say("controller_follows", &[shell.namespace])
+    } else {
+        shell.warn("controller_silent", &[shell.namespace, shell.namespace])
+    }
+}
+
+/// Waits until the controller's new pod runs, and there is a report on the new file.
+async fn has_reported(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<bool, Abort> {
+    let timeout = START_TIMEOUT.min(change.options.timeout);
+    let clock = Clock::start();
+    let until = clock.now() + timeout;
+    let workload = format!("statefulset/{CONTROLLER}");
+    let option = format!("--timeout={}s", timeout.as_secs());
+    let status = ["kubectl", "rollout", "status", "-n", shell.namespace, &workload, &option];
+    if !shell.capture("", &status)?.is_success {
+        return Ok(false);
+    }
+    let digest = digest_of(change.wanted.file().unwrap_or_default());
+    while shell.read(&["of_kubernetes", "configmap", CONTROLLER, "{.data.file}"])? != digest {
+        if clock.now() >= until {
+            return Ok(false);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
 }
 
 /// Returns the objects of `k8s/controller`, for an overlay that lacks this component.

@@ -88,11 +88,9 @@ async fn deploy(shell: &mut Shell<'_>, options: &Options) -> Result<(), Abort> {
     shell.run(&["deliver_image"])?;
     shell.run(&["heading", "step_apply"])?;
     rollout.run(shell, &change).await?;
-    controller::update(shell, &change)?;
-    let removed: Vec<&String> =
-        change.removed.iter().filter(|name| change.claimed.contains(*name)).collect();
-    shell.run_with(
-        "show_result",
-        [change.scheme].into_iter().chain(removed.iter().map(|it| it.as_str())),
-    )
+    controller::update(shell, &change).await?;
+    let with_volume = change.removed.iter().filter(|name| change.claimed.contains(*name));
+    let mut words = vec!["show_result", change.scheme];
+    words.extend(with_volume.map(String::as_str));
+    shell.run(&words)
 }

@@ -367,8 +367,8 @@ impl Rollout {
     }
 }
 
-/// Records the options and the nodes of this run at the `ConfigMap`, which must exist. If the run is
-/// interrupted, the next one then knows which nodes it may remove.
+/// Records the options and the nodes of this run at the `ConfigMap`, which must exist. If the run
+/// is interrupted, the next one then knows which nodes it may remove.
 fn record_run(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
     if change.wanted.file().is_none() && change.running.file().is_none() {
         return Ok(());
