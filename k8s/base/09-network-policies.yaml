@@ -12,7 +12,8 @@ spec:
   podSelector: {}
   policyTypes: [Ingress]
 ---
-# The nodes reach one another: the protocol on the api port, `paxosd status` on the monitor.
+# The nodes reach one another: the protocol on the api port, `paxosd status` on the monitor. The
+# controller asks them for their state.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -32,6 +33,9 @@ spec:
               - key: role
                 operator: In
                 values: [proposer, acceptor, learner, client]
+        - podSelector:
+            matchLabels:
+              app: paxos-controller
       ports:
         - port: api
         - port: monitor

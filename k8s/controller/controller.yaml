@@ -74,30 +74,6 @@ subjects:
   - kind: ServiceAccount
     name: paxos-controller
 ---
-# The controller asks the nodes for their state, also where an overlay has closed their ports. If
-# your overlay deletes the policies of the base, delete this one too: alone, it would let only the
-# controller reach the nodes.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: paxos-controller
-  namespace: paxos
-spec:
-  podSelector:
-    matchExpressions:
-      - key: role
-        operator: In
-        values: [proposer, acceptor, learner, client]
-  policyTypes: [Ingress]
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels:
-              app: paxos-controller
-      ports:
-        - port: api
-        - port: monitor
----
 # A StatefulSet never runs two pods at once, and leaves the Deployments to the nodes.
 apiVersion: apps/v1
 kind: StatefulSet

@@ -245,8 +245,8 @@ change_a_setting_and_go_back
 change_while_the_controller_is_killed
 end_load learner{4,5}
 survive heartbeat_ms: hartbeat_ms: 'election.hartbeat_ms'
-survive 'name: acceptor2, id: 5, role: acceptor, host: acceptor2' \
-    'name: voter, id: 5, role: acceptor, host: voter' 'cannot become voter'
+survive 'name: acceptor2, id: 5,  role: acceptor, host: acceptor2' \
+    'name: voter, id: 5,  role: acceptor, host: voter' 'cannot become voter'
 survive 'name: paxos  ' 'name: other  ' 'paxos cannot change to other'
 leave_people_alone
 return_to_the_script

@@ -58,7 +58,7 @@ fn more_nodes_of_each_role_keep_every_rule() {
 #[test]
 fn no_budget_blocks_every_drain() {
     let project = Project::new();
-    let is_kept = |line: &&str| !line.starts_with("  - {name: ") || line.contains("1, id:");
+    let is_kept = |line: &&str| !line.starts_with("  - {name: ") || line.contains("001, ");
     let text: String = configuration().split_inclusive('\n').filter(is_kept).collect();
     assert_eq!(project.generate(&text, "").0, 0);
     let set = project.base();

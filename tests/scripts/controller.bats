@@ -64,11 +64,10 @@ YAML
     printf staging >"$STANDIN/namespace"
     run deploy --overlay ours --registry registry.example.com --tag 7
     [[ $status -eq 0 && $output == *'kubectl edit configmap paxos-config -n staging'* ]]
-    in_order 'name proposer3' 'written ConfigMap paxos-accepted' 'written RoleBinding' \
-        'written NetworkPolicy'
+    in_order 'name proposer3' 'written ConfigMap paxos-accepted' 'written RoleBinding'
     [ "$(calls "$CHANGE|^written" | tail -n 1)" = 'written StatefulSet paxos-controller' ]
     local kind pod=(field StatefulSet.paxos-controller)
-    for kind in ServiceAccount Role RoleBinding NetworkPolicy StatefulSet; do
+    for kind in ServiceAccount Role RoleBinding StatefulSet; do
         [ "$(field "$kind.paxos-controller" .metadata.namespace)" = staging ]
     done
     [ "$("${pod[@]}" '.spec.template.spec.containers[0].image')" = registry.example.com/paxos-node:7 ]
@@ -76,7 +75,7 @@ YAML
     [ "$("${pod[@]}" '.spec.template.metadata.annotations."paxosd-image"')" = "$(<"$STANDIN/image")" ]
 }
 
-@test "the controller's network policy is not installed as the only one" {
+@test "the controller brings no network policy, which alone would cut the nodes off" {
     sed -i /09-network-policies/d k8s/base/kustomization.yaml
     deploy
     calls 'written StatefulSet'
@@ -225,6 +224,8 @@ YAML
     nodes() { field ConfigMap.paxos-accepted .data.nodes; }
     deploy
     [ "$(nodes | grep -c ' created$')" -eq 10 ]
+    # No controller has run so far, which would keep a copy up to date.
+    [ "$(field ConfigMap.paxos-accepted '.data | keys | join(" ")')" = nodes ]
     # As an earlier release has deployed it.
     rm "$STANDIN/stored/ConfigMap.paxos-accepted"
     add_acceptor4 config/cluster.yaml

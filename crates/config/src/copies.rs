@@ -99,7 +99,7 @@ impl Config {
         if let Some(last) = verdict.0.last_mut() {
             last.error.message = format!(
                 "{} (this is according to the accepted copy {}; if that copy is outdated, replace \
-                 or delete the ConfigMap paxos-accepted)",
+                 or delete it in the ConfigMap paxos-accepted)",
                 last.error.message,
                 copy.file_name()
             );

@@ -62,14 +62,24 @@ impl Accepted {
         files.filter_map(|text| parse_file(text, env).ok()).collect()
     }
 
-    /// Returns the `ConfigMap` that stores `config` as the accepted file, with `ledger`.
-    pub(crate) fn updated(&self, config: &Config, ledger: &Ledger, env: &Env) -> Value {
+    /// Returns the `ConfigMap` that stores only `ledger`, and no file.
+    pub(crate) fn without_files(&self, ledger: &Ledger) -> Value {
         let mut object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {"name": ACCEPTED},
-            "data": {FILE_KEY: config.text(), LEDGER_KEY: ledger.to_string()},
+            "data": {LEDGER_KEY: ledger.to_string()},
         });
+        if let Some(version) = &self.version {
+            set(&mut object, &["metadata", "resourceVersion"], version.as_str());
+        }
+        object
+    }
+
+    /// Returns the `ConfigMap` that stores `config` as the accepted file, with `ledger`.
+    pub(crate) fn updated(&self, config: &Config, ledger: &Ledger, env: &Env) -> Value {
+        let mut object = self.without_files(ledger);
+        set(&mut object, &["data", FILE_KEY], config.text());
         let mut needy = ledger.leaving(&listing_of(config));
         for earlier in self.configs(env) {
             let count = needy.len();
@@ -78,9 +88,6 @@ impl Accepted {
                 let key = format!("{EARLIER_PREFIX}{}.yaml", digest_of(earlier.text()));
                 set(&mut object, &["data", &key], earlier.text());
             }
-        }
-        if let Some(version) = &self.version {
-            set(&mut object, &["metadata", "resourceVersion"], version.as_str());
         }
         object
     }

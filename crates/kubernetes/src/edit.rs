@@ -108,10 +108,12 @@ impl Edit {
         self.nodes.iter().any(|node| matches!(node.change, NodeChange::Add | NodeChange::Remove))
     }
 
-    /// Returns the key and the new value of each changed setting.
+    /// Returns the key and the new value of each changed setting, and the host of each new node.
     pub(crate) fn new_values(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.settings
-            .iter()
-            .filter_map(|change| Some((change.split_once(':')?.0, change.rsplit_once("-> ")?.1)))
+        let changes = self.settings.iter();
+        let settings = changes
+            .filter_map(|change| Some((change.split_once(':')?.0, change.rsplit_once("-> ")?.1)));
+        let added = self.nodes.iter().filter(|edited| edited.change == NodeChange::Add);
+        settings.chain(added.map(|edited| ("host", edited.node.host.as_str())))
     }
 }

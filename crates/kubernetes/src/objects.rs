@@ -59,8 +59,8 @@ impl Objects {
     }
 
     /// Returns the object of this `kind` and `name`.
-    pub(crate) fn get(&self, kind: &'static str, name: &str) -> Option<&Value> {
-        self.of_kind(kind).find(|object| name_of(object) == name)
+    pub(crate) fn get(&self, kind: &str, name: &str) -> Option<&Value> {
+        self.0.iter().find(|object| kind_of(object) == kind && name_of(object) == name)
     }
 
     /// Returns the text of the configuration file in the `ConfigMap`.

@@ -160,6 +160,12 @@ impl Responses {
 }
 
 impl NodeState {
+    /// Returns whether the node has accepted a file, but applies none of it before its restart.
+    pub(crate) fn has_blocked_reload(&self) -> bool {
+        let Measured { config, config_waits, .. } = &self.measured;
+        *config_waits > 0 && self.accepted_file.is_some() && self.accepted_file != *config
+    }
+
     fn file_state(&self, digest: &str) -> FileState {
         let Measured { config, config_waits, config_refused, .. } = &self.measured;
         // While all changes wait for a restart, the digest in the metrics is still the old one.

@@ -320,7 +320,12 @@ impl ConfigWatcher {
             }
         };
         let me = self.shared.me.clone();
-        let is_usable = self.check_usable(&followed.config, &me, known).await;
+        // The controller takes a file that a node has accepted as the copy to start from. So there,
+        // the settings that wait for a restart must be usable too.
+        let must_suit_start =
+            !followed.waiting.is_empty() && self.reloads.origin.accepted_copies().is_some();
+        let is_usable = (!must_suit_start || self.check_usable(new, &me, known.clone()).await)
+            && self.check_usable(&followed.config, &me, known).await;
         if is_usable {
             self.apply(followed);
             self.shared.accepted_file.store(new.digest(), Ordering::Release);

@@ -26,7 +26,8 @@ refuses it if a value that it does not name would change what runs. It makes no 
   {{- end }}
   {{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
     {{- $image := (first .spec.template.spec.containers).image }}
-    {{- $tag := splitList ":" $image | last }}
+    {{- /* A tag may be followed by a digest, which has a colon too. */}}
+    {{- $tag := regexFind ":[^:/@]+(@.*)?$" $image | trimPrefix ":" }}
     {{- $_ := set $now "image.tag" $tag }}
     {{- $_ := set $now "image.repository" (trimSuffix (print ":" $tag) $image) }}
     {{- $_ := set $now "monitoring.enabled" (dig "metadata" "annotations" "paxosd-monitoring" "false" .) }}

@@ -6,9 +6,10 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use paxosd::config::Config;
+use paxosd::config::{Config, Env, TlsMode};
 use paxosd::types::Role;
 use serde_json::{Value, json};
+use testkit::secured::{certify, settings, without_tls};
 
 use super::recorded_edits::{add, wait_for};
 use super::reload::{metric, rewrite};
@@ -60,6 +61,44 @@ fn all_nodes_restart_with_a_missing_file_of_tokens() {
 }
 
 #[test]
+fn a_node_refuses_a_file_with_which_it_could_not_start_again() {
+    without_tls("it sets up TLS itself");
+    let mut cluster = Cluster::prepare(|config| {
+        config.tls = settings(&config.data_dir.join("tls"), TlsMode::Optional);
+    });
+    certify(&cluster.config_file(), &cluster.data_dir().join("tls"), None);
+    cluster.variables.insert("PAXOSD_CONTROLLER_DIR", "/no/such/directory");
+    cluster.start_node("client1");
+    wait_for_refusal(&cluster, &["client1".to_owned()], false);
+
+    rewrite(&cluster, |config| config.tls.peer_common_names.push("typo".to_owned()));
+
+    wait_for_refusal(&cluster, &["client1".to_owned()], true);
+    cluster.wait_logged("client1", "does not fit tls.peer_common_names");
+}
+
+#[test]
+fn a_node_reports_the_file_that_it_has_accepted_although_all_its_changes_wait() {
+    let mut cluster = Cluster::prepare(|_| {});
+    cluster.start_node("client1");
+    wait_for_refusal(&cluster, &["client1".to_owned()], false);
+
+    // The larger requests do not fit into the frames until the node has restarted.
+    rewrite(&cluster, |config| {
+        config.limits.request_bytes = 20 << 20;
+        config.limits.frame_bytes_max = 32 << 20;
+        config.journal.segment_bytes = 32 << 20;
+    });
+
+    cluster.wait_logged("client1", "so they wait too");
+    let digest = Config::load(&cluster.config_file(), &Env::new()).unwrap().digest();
+    cluster.poll("the node reports the new file", || {
+        let state = cluster.client(1).get("/view-logs?brief=true&limit=0").ok()?.json;
+        (state.get("accepted_file")? == &json!(format!("{digest:016x}"))).then_some(())
+    });
+}
+
+#[test]
 fn a_removed_learner_restarts_from_an_earlier_copy_and_not_without_one() {
     let mut cluster = start_with_copy(|_| {});
     let earlier = directory(&cluster).join("earlier-0a.yaml");
@@ -85,7 +124,7 @@ fn deleting_an_outdated_copy_releases_a_node() {
     let client = ["client1".to_owned()];
     restart(&mut cluster, &client);
     wait_for_refusal(&cluster, &client, true);
-    cluster.wait_logged("client1", "replace or delete the ConfigMap paxos-accepted");
+    cluster.wait_logged("client1", "replace or delete it in the ConfigMap paxos-accepted");
 
     fs::remove_file(directory(&cluster).join("cluster.yaml")).unwrap();
     wait_for_refusal(&cluster, &client, false);

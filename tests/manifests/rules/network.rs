@@ -136,6 +136,7 @@ impl Rules<'_> {
                 (peer("acceptor"), true, true),
                 (peer("learner"), true, true),
                 (peer("client"), true, true),
+                (controller(), true, true),
                 (pod_beside(), is_caller_facing, is_open),
                 (
                     namespace("a stranger", json!({"name": "x"})),
@@ -201,6 +202,11 @@ const NAME: &str = "kubernetes.io/metadata.name";
 
 fn peer(role: &str) -> Source {
     Source { what: "a node", namespace: json!({NAME: "paxos"}), pod: Some(json!({"role": role})) }
+}
+
+fn controller() -> Source {
+    let pod = Some(json!({"app": "paxos-controller"}));
+    Source { what: "the controller", namespace: json!({NAME: "paxos"}), pod }
 }
 
 fn pod_beside() -> Source {

@@ -26,7 +26,7 @@ pub struct Situation {
     pub ledger: Option<Ledger>,
     /// Whether the stored copy is the file in the `ConfigMap`.
     pub is_accepted: bool,
-    /// Whether the stored report says that this version of the file has been applied.
+    /// Whether the stored report says that a file with this text has been applied.
     pub was_applied: bool,
     /// The nodes that have a volume claim.
     pub claimed: Names,
@@ -73,8 +73,8 @@ pub enum Obstacle {
     AllScaledDown,
     /// Somebody has deleted these Deployments, although the file lists their nodes.
     Deleted(Names),
-    /// These Deployments exist, although the file does not list their nodes, and the controller has
-    /// either stopped them before or never known them.
+    /// These generated Deployments exist, although the file does not list their nodes. The
+    /// controller has either stopped them before or never known them.
     Unlisted(Names),
 }
 
@@ -209,10 +209,19 @@ fn outcome(
     if !deleted.is_empty() && matches!(wait, Some(Wait::NotReady(_))) {
         return Outcome::Blocked(Obstacle::Deleted(deleted));
     }
-    let unlisted: Names =
-        observed.deployments.keys().filter(|name| !listing.contains_key(*name)).cloned().collect();
+    // A person may run a node that the file does not list, with a Deployment of their own.
+    let managed = observed.deployments.iter().filter(|(_, deployment)| deployment.is_managed);
+    let unlisted: Names = managed
+        .map(|(name, _)| name)
+        .filter(|name| !listing.contains_key(*name))
+        .cloned()
+        .collect();
+    let has_other_members = wait == Some(Wait::Members)
+        && observed.leader.as_ref().is_some_and(|leader| leader.members.is_some());
+    let needs_stop = matches!(wait, Some(Wait::StopByHand(_)));
     // A node that fails later does not undo the edit. `paxosd why` reports that failure.
-    let is_applied = situation.was_applied && unlisted.is_empty();
+    let is_applied =
+        situation.was_applied && unlisted.is_empty() && !has_other_members && !needs_stop;
     match wait {
         Some(wait) if !is_applied => Outcome::Waiting(wait),
         None if !unlisted.is_empty() => Outcome::Blocked(Obstacle::Unlisted(unlisted)),

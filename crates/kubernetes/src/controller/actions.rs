@@ -15,7 +15,7 @@ use super::round::{RESTARTED_FOR_ANNOTATION, Round, is_generated};
 use super::routes;
 use super::template::{Disagreement, derive};
 use crate::join;
-use crate::json::{name_of, set};
+use crate::json::{kind_of, name_of, set, text_at, value_at};
 use crate::objects::{Objects, Pod};
 
 /// Why an action was not completed. The text is the reason in the report.
@@ -33,6 +33,10 @@ pub(super) enum ActionError {
          Service that could be copied. Add {0} with ./deploy-paxos-k8s.sh."
     )]
     NoOriginal(String),
+    #[error(
+        "{node} cannot be created while another {object} exists. Delete that, or undo the edit."
+    )]
+    NameTaken { node: String, object: String },
     #[error("{node} needs the Secret {secret}. {advice}")]
     MissingSecret { node: String, secret: String, advice: String },
     /// Several nodes cannot be created.
@@ -76,7 +80,7 @@ impl Actions<'_> {
     /// into the duration of the Lease.
     async fn create_first(&self, names: &Names) -> Result<(), ActionError> {
         let mut objects = self.round.objects.clone();
-        objects.extend(self.api.list(Kind::SERVICE, "role").await?);
+        objects.extend(self.api.list(Kind::SERVICE, "").await?);
         let mut errors = Vec::new();
         for node in self.config.nodes.iter().filter(|node| names.contains(&node.name)) {
             match self.create(node, &objects).await {
@@ -101,9 +105,8 @@ impl Actions<'_> {
         // The Deployment is created last, so everything else exists if it does.
         if objects.get("Deployment", &node.name).is_none() {
             for (kind, object) in self.new_objects(node, &siblings, objects).await? {
-                match self.api.write(kind, &object).await {
-                    Err(error) if !error.is_conflict() => return Err(error.into()),
-                    Ok(_) | Err(_) => {}
+                if let Some(object) = unless_created(object, &node.name, objects)? {
+                    self.api.write(kind, &object).await?;
                 }
             }
         }
@@ -172,7 +175,8 @@ impl Actions<'_> {
         }
         self.update_each(Kind::INGRESS, |it| routes::remove_paths(it, name)).await?;
         self.update_each(Kind::BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
-        if let Some(service) = self.api.get(Kind::SERVICE, name).await? {
+        let service = self.api.get(Kind::SERVICE, name).await?;
+        if let Some(service) = service.filter(|service| belongs_to(service, name)) {
             self.api.delete(Kind::SERVICE, &service).await?;
         }
         let mut ledger = self.ledger();
@@ -200,6 +204,34 @@ impl Actions<'_> {
     }
 }
 
+/// Returns what is left to write of the new `object` of `node`. An interrupted attempt may have
+/// created it already, perhaps for a line that had other ports.
+fn unless_created(
+    object: Value,
+    node: &str,
+    objects: &Objects,
+) -> Result<Option<Value>, ActionError> {
+    let (kind, name) = (kind_of(&object), name_of(&object));
+    let Some(existing) = objects.get(kind, name) else { return Ok(Some(object)) };
+    if !belongs_to(existing, node) || !value_at(existing, "/metadata/deletionTimestamp").is_null() {
+        return Err(ActionError::NameTaken {
+            node: node.to_owned(),
+            object: format!("{kind} {name}"),
+        });
+    }
+    Ok(object.pointer("/spec/ports").map(|ports| {
+        let mut service = existing.clone();
+        set(&mut service, &["spec", "ports"], ports.clone());
+        service
+    }))
+}
+
+/// Returns whether `object` has the labels of the node `name`.
+fn belongs_to(object: &Value, name: &str) -> bool {
+    text_at(object, "/metadata/labels/app") == name
+        && !text_at(object, "/metadata/labels/role").is_empty()
+}
+
 /// Returns the error for a missing Secret, with the commands that create a node's certificate.
 fn missing_secret(node: &NodeConfig, secret: &str, namespace: &str) -> ActionError {
     let name = &node.name;
@@ -221,4 +253,31 @@ fn missing_secret(node: &NodeConfig, secret: &str, namespace: &str) -> ActionErr
         "Create it like that of the other nodes.".to_owned()
     };
     ActionError::MissingSecret { node: name.clone(), secret: secret.to_owned(), advice }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_existing_service_is_updated_only_if_it_is_the_nodes_own() {
+        let service = |metadata: Value, port: u16| {
+            let mut service = json!({"kind": "Service", "metadata": metadata});
+            set(&mut service, &["metadata", "name"], "client3");
+            set(&mut service, &["spec", "ports"], json!([{"port": port}]));
+            service
+        };
+        let labels = json!({"app": "client3", "role": "client"});
+        let beside = |metadata: Value| {
+            let mut objects = Objects::default();
+            objects.extend([service(metadata, 1)]);
+            unless_created(service(json!({}), 2), "client3", &objects).ok()
+        };
+        let own = json!({"labels": labels, "resourceVersion": "7"});
+        assert_eq!(beside(own.clone()), Some(Some(service(own, 2))));
+        assert_eq!(beside(json!({"labels": {"app": "shop"}})), None);
+        assert_eq!(beside(json!({"labels": labels, "deletionTimestamp": "now"})), None);
+    }
 }

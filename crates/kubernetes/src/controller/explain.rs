@@ -104,13 +104,23 @@ fn describe_obstacle(obstacle: &Obstacle, round: &Round) -> String {
              create a node twice. Delete the line, or run ./deploy-paxos-k8s.sh.",
             list(names)
         ),
-        Obstacle::Unlisted(names) => format!(
-            "The file does not list {}, but somebody else has created the Deployment, perhaps \
-             from old manifests. Remove it there, and delete it: {}",
-            list(names),
-            delete_command(names, namespace)
-        ),
+        Obstacle::Unlisted(names) => describe_unlisted(names, round),
     }
+}
+
+/// Advises to delete the Deployments `names` only if the leader has said that they are no members.
+fn describe_unlisted(names: &Names, round: &Round) -> String {
+    let members = round.observed().leader.and_then(|leader| leader.members);
+    let advice = if members.is_some_and(|it| !it.has_unnamed && it.names.is_disjoint(names)) {
+        format!("Remove it there, and delete it: {}", delete_command(names, &round.namespace))
+    } else {
+        "It may be a member, so do not delete it, but add its line.".to_owned()
+    };
+    format!(
+        "The file does not list {}, but somebody else has created the Deployment, perhaps from old \
+         manifests. {advice}",
+        list(names)
+    )
 }
 
 fn describe_wait(wait: &Wait, round: &Round) -> (State, String) {

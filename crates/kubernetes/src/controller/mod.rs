@@ -115,7 +115,8 @@ impl Process {
         let mut round = Round::read(&self.api).await?;
         if !is_paused {
             let mut nodes = NodeClient::new(&self.api, &round, &self.monitoring_dir);
-            round.responses = round.ask_nodes(&mut nodes).await;
+            let responses = round.ask_nodes(&mut nodes).await;
+            round.set_responses(responses);
         }
         let observed = round.observed();
         if observed.file_version != self.file_version {
@@ -146,7 +147,7 @@ impl Process {
         let report = Report::new(state, &reason, confirmed, &round);
         report.publish(&self.api, &round, is_event).await?;
         // The nodes might apply a file that the controller rejects, so do not hurry that file.
-        if state != State::Rejected && !is_paused {
+        if state != State::Rejected && round.config().is_some() && !is_paused {
             self.refresh_mounts(&round, state).await;
         }
         Ok(state)

@@ -127,6 +127,7 @@ impl Report {
         if same_reason.is_some_and(|old| is_fresh(old) && old.confirmed == self.confirmed) {
             return Ok(());
         }
+        api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await?;
         if same_reason.is_none() {
             info!(state = self.state.as_str(), "{}", self.reason);
             // What an edit in progress waits for changes every few seconds.
@@ -135,7 +136,7 @@ impl Report {
                 warn!(%error, "the report has no Event");
             }
         }
-        api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await.map(drop)
+        Ok(())
     }
 
     fn to_config_map(&self, round: &Round) -> Value {

@@ -10,6 +10,10 @@ use crate::limits::{Unreachable, incompatibilities, unreachable_value};
 use crate::objects::Objects;
 use crate::{CONFIG_MAP, FILE_KEY};
 
+/// The mistake of adding or removing nodes while the nodes apply no edit before their restart.
+pub(super) const RESTART_FIRST: &str = "the changed settings work together only after a restart; \
+    first change only them and wait until that is applied, and add or remove nodes in another edit";
+
 /// Returns the file in `objects`, or every reason to reject it. `accepted` is the last accepted
 /// file, and `env` has the pods' variables.
 pub(super) fn review(
@@ -80,9 +84,8 @@ fn too_little_memory(objects: &Objects, old: &Config, new: &Config) -> Option<Co
 /// members have changed.
 fn mixed_with_restart(edit: &Edit, config: &Config) -> Option<ConfigError> {
     let key = edit.nodes.iter().flat_map(|node| &node.waiting_keys).next()?;
-    let message = "the changed settings work together only after a restart; change them in one \
-                   edit, and add or remove nodes in another";
-    (edit.blocks_live_reload && edit.changes_nodes()).then(|| config.error_at_setting(key, message))
+    (edit.blocks_live_reload && edit.changes_nodes())
+        .then(|| config.error_at_setting(key, RESTART_FIRST))
 }
 
 #[cfg(test)]
@@ -114,6 +117,14 @@ mod tests {
     }
 
     #[test]
+    fn the_host_of_a_new_node_must_be_its_service() {
+        let with_host = |host| line("learner3", 11).replace("host: learner3", host);
+        assert_eq!(judge(&(shipped_file() + &with_host("host: learner3.paxos.svc"))), Ok(()));
+        let errors = judge(&(shipped_file() + &with_host("host: learner3.example"))).unwrap_err();
+        assert!(errors.contains("write `host: learner3`"), "{errors}");
+    }
+
+    #[test]
     fn settings_that_all_wait_for_a_restart_must_come_alone() {
         let text = shipped_file().replace(" 8388608", " 20MiB").replace(" 16777216", " 32MiB");
         assert_eq!(judge(&text), Ok(()));
@@ -128,8 +139,8 @@ mod tests {
 
     fn judge(text: &str) -> Result<(), String> {
         let env = Env::new();
-        let accepted = parse_file(&shipped_file(), &env).unwrap();
-        let result = review(&base_with_file(text), Some(&accepted), &env, "paxos");
+        let accepted = parse_file(&shipped_file(), &env).ok();
+        let result = review(&base_with_file(text), accepted.as_ref(), &env, "paxos");
         result.map(drop).map_err(|errors| crate::join(errors.iter().map(ToString::to_string), "\n"))
     }
 }

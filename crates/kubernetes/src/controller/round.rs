@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::OWN_POD;
 use super::api::{Api, ApiError, Kind};
 use super::report::{Report, State};
-use super::review::review;
+use super::review::{RESTART_FIRST, review};
 use crate::accepted::{ACCEPTED, Accepted, digest_of, listing_of};
 use crate::json::{annotation, text_at};
 use crate::objects::{Objects, Pod, paxosd_container};
-use crate::observer::{AskNodes, Placement, Responses};
+use crate::observer::{AskNodes, NodeState, Placement, Responses};
 use crate::workload::Workload;
 use crate::{CONFIG_MAP, CONTROLLER, IMAGE_ANNOTATION};
 
@@ -78,6 +78,18 @@ impl Round {
             return Responses::default();
         }
         Responses::collect(&self.objects, &self.placement, nodes).await
+    }
+
+    /// Records the `responses` of the nodes, which may show another mistake in the edit.
+    pub(super) fn set_responses(&mut self, responses: Responses) {
+        let has_blocked_reload = responses.states.values().any(NodeState::has_blocked_reload);
+        self.responses = responses;
+        if has_blocked_reload
+            && let Some((old, new)) = self.accepted.config(&self.env).zip(self.config())
+            && listing_of(&old) != listing_of(new)
+        {
+            self.edited = Err(vec![new.error_at_setting("nodes", RESTART_FIRST)]);
+        }
     }
 
     /// Returns the file in the `ConfigMap`, unless it has a mistake.

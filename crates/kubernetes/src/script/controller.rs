@@ -69,7 +69,7 @@ pub(super) async fn update(shell: &mut Shell<'_>, change: &Change<'_>) -> Result
     }
     let mut objects = match &change.manifests.controller {
         Some(of_overlay) => vec![of_overlay.object.clone()],
-        None => default_objects(shell, change, proposer)?,
+        None => default_objects(shell, proposer)?,
     };
     // The pod must also restart for a new image under the old name.
     let image_id = shell.read(&["print_image_id"])?;
@@ -116,17 +116,8 @@ async fn has_reported(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<bool
 }
 
 /// Returns the objects of `k8s/controller`, for an overlay that lacks this component.
-fn default_objects(
-    shell: &mut Shell<'_>,
-    change: &Change<'_>,
-    proposer: Pod<'_>,
-) -> Result<Vec<Value>, Abort> {
+fn default_objects(shell: &mut Shell<'_>, proposer: Pod<'_>) -> Result<Vec<Value>, Abort> {
     let mut objects = parse_objects(&shell.read(&["controller_manifests"])?)?.into_values();
-    // A pod accepts all connections until a policy selects it. As the only policy, that of the
-    // controller would therefore cut the nodes off from each other.
-    if change.wanted.of_kind("NetworkPolicy").next().is_none() {
-        objects.retain(|object| kind_of(object) != "NetworkPolicy");
-    }
     for object in &mut objects {
         adapt(object, shell.namespace, proposer);
     }

@@ -363,7 +363,14 @@ impl Rollout {
                 ledger.mark_removed(&name, change.claimed.contains(&name));
             }
         }
-        write(shell, &accepted.updated(config, &ledger, &change.env))
+        // Without a controller, nobody would keep the copy up to date, and a node might one day
+        // start with settings of long ago. A new controller makes its first copy by itself.
+        let object = if change.has_controller {
+            accepted.updated(config, &ledger, &change.env)
+        } else {
+            accepted.without_files(&ledger)
+        };
+        write(shell, &object)
     }
 }
 

@@ -94,14 +94,14 @@ impl World {
         };
         self.check_acts_alone_as_script();
         // The script refuses a file that gives a node the id of another node.
-        let is_reused = |node: &Node| {
+        let has_used_id = |node: &Node| {
             self.history
                 .entrusted
                 .iter()
                 .chain(&self.history.retired)
                 .any(|old| old.shares_id(*node))
         };
-        let is_refused = script.file.nodes.iter().any(is_reused);
+        let is_refused = script.file.nodes.iter().any(has_used_id);
         let goes_on = if has_timed_out || is_refused || rollout.versions != self.versions.len() {
             self.note("the script gives up", &script.holder);
             false
