@@ -109,6 +109,17 @@ paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}
 
 all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
 
+# deploy CODE OPTION...: the script ends with this code. Sets `output`.
+deploy() {
+    local code=0
+    say "./deploy-paxos-k8s.sh ${*:2}"
+    output=$(./deploy-paxos-k8s.sh "${@:2}" 2>&1) || code=$?
+    ((code == $1)) || fail "exit code $code: $output"
+    printf '%s\n' "$output"
+}
+
+pods() { kubectl get pods -n paxos -l role -o name | sort; }
+
 # add_nodes PATTERN: with their lines on the page.
 add_nodes() {
     grep -E "^  - \{name: ($1)" "$root/docs/operate/kubernetes.md" >entries

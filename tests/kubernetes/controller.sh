@@ -77,17 +77,6 @@ end_load() {
     done
 }
 
-pods() { kubectl get pods -n paxos -l role -o name | sort; }
-
-# deploy CODE OPTION...: the script ends with this code. Sets `output`.
-deploy() {
-    local code=0
-    say "./deploy-paxos-k8s.sh ${*:2}"
-    output=$(./deploy-paxos-k8s.sh "${@:2}" 2>&1) || code=$?
-    ((code == $1)) || fail "exit code $code: $output"
-    printf '%s\n' "$output"
-}
-
 upgrade_from_the_release() {
     mkdir -p released/dist
     git -C "$root" archive "$release" '*.sh' k8s config .dockerignore | tar -x -C released

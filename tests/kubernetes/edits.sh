@@ -17,17 +17,6 @@ call() {
         --header "Authorization: Bearer $token" "https://localhost$2" "${@:3}"
 }
 
-# deploy CODE OPTION...: the script ends with this code. Sets `output`.
-deploy() {
-    local code=0
-    say "./deploy-paxos-k8s.sh ${*:2}"
-    output=$(./deploy-paxos-k8s.sh "${@:2}" 2>&1) || code=$?
-    ((code == $1)) || fail "exit code $code: $output"
-    printf '%s\n' "$output"
-}
-
-pods() { kubectl get pods -n paxos -l role -o name | sort; }
-
 # deploy_as_planned: exactly the pods that the plan names are replaced.
 deploy_as_planned() {
     local before replaced planned

@@ -50,7 +50,10 @@ fn more_nodes_of_each_role_keep_every_rule() {
 
     assert_eq!(project.generate(&text, "--except acceptor4").0, 0);
     let mut set = project.base();
-    set.0.extend(Set::parse(&read("k8s/more/acceptor4.yaml")).0);
+    let mut by_hand = Set::parse(&read("k8s/more/acceptor4.yaml")).0;
+    // This mark is the only difference from a generated Deployment.
+    by_hand[2]["metadata"]["annotations"]["paxosd-generated"] = "true".into();
+    set.0.extend(by_hand);
     check(&set);
     assert!(["acceptor4-tls", "gate-tls"].iter().all(|it| project.read(TLS).contains(it)));
 }

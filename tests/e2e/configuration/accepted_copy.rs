@@ -64,16 +64,16 @@ fn all_nodes_restart_with_a_missing_file_of_tokens() {
 fn a_node_refuses_a_file_with_which_it_could_not_start_again() {
     without_tls("it sets up TLS itself");
     let mut cluster = Cluster::prepare(|config| {
-        config.tls = settings(&config.data_dir.join("tls"), TlsMode::Optional);
+        config.tls = settings(&config.data_dir.join("tls"), TlsMode::Required);
     });
     certify(&cluster.config_file(), &cluster.data_dir().join("tls"), None);
     cluster.variables.insert("PAXOSD_CONTROLLER_DIR", "/no/such/directory");
     cluster.start_node("client1");
-    wait_for_refusal(&cluster, &["client1".to_owned()], false);
+    cluster.wait_logged("client1", "serving");
 
     rewrite(&cluster, |config| config.tls.peer_common_names.push("typo".to_owned()));
 
-    wait_for_refusal(&cluster, &["client1".to_owned()], true);
+    cluster.wait_logged("client1", "the changed configuration is invalid");
     cluster.wait_logged("client1", "does not fit tls.peer_common_names");
 }
 

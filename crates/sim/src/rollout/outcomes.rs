@@ -14,7 +14,9 @@ impl World {
         let file = self.file();
         self.check_in_force(file);
         assert!(self.accepted.last() == Some(file), "an applied file is not the accepted copy");
-        assert!(self.deployments.keys().eq(&file.nodes), "an applied file lists other nodes");
+        let counts = |node: &&Node| file.lists(**node) || !self.is_hand_made(**node);
+        let deployed = self.deployments.keys().filter(counts);
+        assert!(deployed.eq(&file.nodes), "an applied file lists other nodes");
         assert!(self.history.entrusted == file.nodes, "a removal is left half done");
         assert!(file.nodes.is_subset(&self.services), "a creation is left half done");
     }
