@@ -158,6 +158,43 @@ survive() {
     has_nodes proposer{1..3} acceptor{1,2,6} learner{4,5} client{2,3}
 }
 
+# Two acceptors start with ports that their Services lack, which ends the quorum.
+undo_wrong_ports() {
+    edit 's/api_port: 400([12])/api_port: 410\1/'
+    reaches rejected 'acceptor1 has the ports 4001 and 8000'
+    kubectl rollout restart -n paxos deployment/acceptor{1,2}
+    soon 'no leader' bash -c "$(declare -f paxosd_in); paxosd_in client2 status || true"
+    edit 's/api_port: 410([12])/api_port: 400\1/'
+    reaches applied
+    soon revision call "$service" /keys/survivor -X PUT -d ports
+}
+
+# The script must not take the missing ConfigMap for a new cluster.
+delete_the_config_map() {
+    kubectl delete configmap paxos-config -n paxos
+    deploy 4
+    expect 'did not deploy'
+    reaches rejected 'No pod can start'
+    bash -euc "$(grep '^  ' <<<"$output")"
+    reaches applied
+}
+
+# The first attempt finds no machine, and does not use up the name. The node that the second attempt
+# replaces has been patched by hand.
+replace_a_lost_node() {
+    kubectl cordon machine{1..3}
+    edit "$(line acceptor7 18)"
+    reaches 'in progress' 'acceptor7 (Unschedulable)'
+    edit "$(without acceptor7)"
+    reaches applied
+    kubectl uncordon machine{1..3}
+    kubectl patch deployment acceptor6 -n paxos \
+        --patch '{"spec": {"template": {"spec": {"nodeSelector": {"machine": "gone"}}}}}'
+    edit "$(without acceptor6)" "$(line acceptor7 18)"
+    reaches applied
+    has_nodes proposer{1..3} acceptor{1,2,7} learner{4,5} client{2,3}
+}
+
 leave_people_alone() {
     kubectl scale deployment acceptor1 -n paxos --replicas=0
     edit 's/^      format: json /      format: text /'
@@ -237,7 +274,10 @@ survive heartbeat_ms: hartbeat_ms: 'election.hartbeat_ms'
 survive 'name: acceptor2, id: 5,  role: acceptor, host: acceptor2' \
     'name: voter, id: 5,  role: acceptor, host: voter' 'cannot become voter'
 survive 'name: paxos  ' 'name: other  ' 'paxos cannot change to other'
+undo_wrong_ports
+replace_a_lost_node
 leave_people_alone
+delete_the_config_map
 return_to_the_script
 change_a_secured_cluster
 say 'every edit was applied or rejected, and no write failed'

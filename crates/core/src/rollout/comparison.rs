@@ -60,6 +60,25 @@ impl Comparison<'_> {
         })
     }
 
+    /// Returns whether `name` is an acceptor to which no proposer has a link, while none leads. Any
+    /// node that does not respond might be the leader, so all that could be have to respond.
+    pub(super) fn is_cut_off(self, name: &str) -> bool {
+        let Self { desired, observed, .. } = self;
+        let proposers = self.nodes_where(|other| {
+            self.has_role(other, Role::Proposer) && observed.is_running(other)
+        });
+        let lacks_link = |proposer: &String| {
+            observed.report(proposer).is_some_and(|report| report.unlinked.contains(name))
+        };
+        let is_silent =
+            |other: &String| observed.is_running(other) && observed.report(other).is_none();
+        observed.leader.is_none()
+            && self.has_role(name, Role::Acceptor)
+            && !proposers.is_empty()
+            && proposers.iter().all(lacks_link)
+            && !desired.leaving.iter().any(is_silent)
+    }
+
     /// Returns whether the quorum may do without `name` for the time of a restart. The user of the
     /// script accepts a pause if there are too few acceptors to avoid it.
     pub(super) fn can_spare(self, leader: &Leader, name: &str) -> bool {

@@ -151,6 +151,11 @@ impl Ledger {
         }
     }
 
+    /// Forgets the stopped node `name`, whose claim has never had a volume.
+    pub fn forget(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     /// Checks that neither `name` nor `id` has had a volume claim.
     fn check_unused(&self, name: &str, id: NodeId, claimed: &Names) -> Result<(), Reuse> {
         if claimed.contains(name) || self.0.contains_key(name) {

@@ -71,7 +71,7 @@ impl Planner {
         let cluster = Comparison { now, desired, observed };
         self.began.get_or_insert(now);
         self.has_seen_leader |= observed.leader.is_some();
-        let away = cluster.nodes_where(|name| observed.is_away(name));
+        let away = cluster.nodes_where(|name| observed.is_away(name) || cluster.is_cut_off(name));
         self.away_since.retain(|name, _| away.contains(name));
         for name in away {
             self.away_since.entry(name).or_insert(now);
@@ -169,7 +169,13 @@ impl Planner {
         };
         let choice = match &observed.leader {
             Some(leader) => self.choose_under_leader(cluster, leader, &candidates),
-            None => self.wait_without_leader(cluster).map_or_else(|| Ok(first.clone()), Err),
+            None => match self.wait_without_leader(cluster) {
+                None => Ok(first.clone()),
+                Some(Wait::NoLeader) => {
+                    self.choose_cut_off(cluster, &candidates).ok_or(Wait::NoLeader)
+                }
+                Some(wait) => Err(wait),
+            },
         };
         Some(choice.map_or_else(Step::Wait, Step::Restart))
     }
@@ -190,6 +196,19 @@ impl Planner {
             let restarting = unready.iter().filter(is_restarting).cloned().collect();
             cluster.wait_for_away(&restarting).or(Some(Wait::NoLeader))
         }
+    }
+
+    /// Chooses an acceptor that has been cut off from all proposers for a while. Its restart takes
+    /// no vote away, and may be what the election waits for, for example after a wrong port.
+    fn choose_cut_off(&self, cluster: Comparison<'_>, candidates: &Names) -> Option<String> {
+        let is_due = |name: &&String| cluster.is_cut_off(name) && self.has_settled(cluster, name);
+        candidates.iter().find(is_due).cloned()
+    }
+
+    /// Returns whether `name` has been away for so long that it will not return by itself.
+    fn has_settled(&self, cluster: Comparison<'_>, name: &str) -> bool {
+        let since = self.away_since.get(name);
+        since.is_some_and(|since| cluster.now.since(*since) >= self.settle_time)
     }
 
     /// Chooses one of the `candidates` that can restart now without harm.
@@ -240,10 +259,6 @@ impl Planner {
         leader: &Leader,
         away: &Names,
     ) -> Option<String> {
-        let has_settled = |name: &&String| {
-            let since = self.away_since.get(*name);
-            since.is_some_and(|since| cluster.now.since(*since) >= self.settle_time)
-        };
         let is_harmless = |name: &&String| {
             !cluster.carries_quorum(name)
                 || away.len() == 1
@@ -251,7 +266,7 @@ impl Planner {
                     && cluster.wait_before_turn(away).is_none()
                 || planted(Bug::RestartUnreadyVoter)
         };
-        away.iter().filter(has_settled).find(is_harmless).cloned()
+        away.iter().filter(|name| self.has_settled(cluster, name)).find(is_harmless).cloned()
     }
 
     /// Stops one removed node, or says why none may stop now. Returns `None` if there is none.
@@ -303,6 +318,37 @@ impl Planner {
 mod tests {
     use super::*;
     use crate::rollout::{Deployment, DesiredNode, FileState, Members, NodeReport};
+
+    #[test]
+    fn without_a_leader_the_controller_restarts_only_an_acceptor_that_no_proposer_reaches() {
+        let mut desired = Desired {
+            operator: Operator::Controller,
+            file_change: FileChange::Topology,
+            nodes: BTreeMap::new(),
+            leaving: Names::new(),
+        };
+        let mut observed = Observed { is_file_written: true, ..Observed::default() };
+        for (name, role, unlinked) in [
+            ("acceptor1", Role::Acceptor, &[][..]),
+            ("acceptor2", Role::Acceptor, &[]),
+            ("proposer1", Role::Proposer, &["acceptor1", "acceptor2"]),
+            ("proposer2", Role::Proposer, &["acceptor2"]),
+        ] {
+            let node = DesiredNode { roles: [role].into(), must_be_member: false };
+            desired.nodes.insert(name.to_owned(), node);
+            let unlinked = unlinked.iter().map(|&name| name.to_owned()).collect();
+            let report = Some(NodeReport { file: FileState::NeedsRestart, unlinked });
+            let deployment =
+                Deployment { pod: PodState::Ready, is_outdated: false, is_managed: true, report };
+            observed.deployments.insert(name.to_owned(), deployment);
+        }
+        let mut planner = Planner::new(SETTLE_TIME);
+        let start = Instant::from_nanos(0);
+
+        assert_eq!(planner.plan(start, &desired, &observed), Step::Wait(Wait::NoLeader));
+        let later = planner.plan(start + SETTLE_TIME, &desired, &observed);
+        assert_eq!(later, Step::Restart("acceptor2".to_owned()));
+    }
 
     #[test]
     fn the_leader_does_not_restart_while_a_hand_made_successor_lacks_a_link() {

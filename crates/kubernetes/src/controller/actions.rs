@@ -100,8 +100,13 @@ impl Actions<'_> {
                 && Pod::of(deployment).role() == node.role.as_str()
                 && !planned.contains(name_of(deployment))
         };
-        let siblings: Vec<&str> =
+        let mut siblings: Vec<&str> =
             objects.of_kind("Deployment").filter(is_sibling).map(name_of).collect();
+        // A node that is being replaced may have been patched by hand, so prefer those that stay.
+        let is_listed = |name: &&str| self.config.named(name).is_some();
+        if siblings.iter().any(is_listed) {
+            siblings.retain(is_listed);
+        }
         // The Deployment is created last, so everything else exists if it does.
         if objects.get("Deployment", &node.name).is_none() {
             for (kind, object) in self.new_objects(node, &siblings, objects).await? {
@@ -180,7 +185,11 @@ impl Actions<'_> {
             self.api.delete(Kind::SERVICE, &service).await?;
         }
         let mut ledger = self.ledger();
-        ledger.mark_removed(name, objects.claimed_nodes().contains(name));
+        if objects.has_unbound_claim(name) {
+            ledger.forget(name);
+        } else {
+            ledger.mark_removed(name, objects.claimed_nodes().contains(name));
+        }
         self.store(&ledger).await
     }
 

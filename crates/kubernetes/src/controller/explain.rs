@@ -2,11 +2,12 @@
 
 use paxosd_core::rollout::{Action, Names, Obstacle, Outcome, PodState, Reuse, Stage, Wait};
 
+use super::OWN_POD;
 use super::report::State;
 use super::round::{Round, image_of};
 use crate::accepted::ACCEPTED;
 use crate::workload::Workload;
-use crate::{CONTROLLER, join};
+use crate::{CONFIG_MAP, CONTROLLER, join};
 
 /// Returns the state and the reason to report for `action`, if that action succeeds.
 pub(super) fn describe(action: &Action, round: &Round) -> (State, String) {
@@ -49,12 +50,24 @@ fn describe_applied(round: &Round) -> String {
 
 fn rejected(mistakes: &str, round: &Round) -> (State, String) {
     let namespace = &round.namespace;
-    let mut reason =
-        format!("{mistakes}\nCorrect the file: kubectl edit configmap paxos-config -n {namespace}");
-    if round.accepted.file.is_some() {
-        reason = format!("{reason}\nThe last accepted file is in the ConfigMap {ACCEPTED}.");
-    }
-    (State::Rejected, reason)
+    let has_copy = round.accepted.file.is_some();
+    let edit = format!("Correct the file: kubectl edit configmap paxos-config -n {namespace}");
+    let advice = match (round.objects.get("ConfigMap", CONFIG_MAP), has_copy) {
+        (Some(_), false) => edit,
+        (Some(_), true) => {
+            format!("{edit}\nThe last accepted file is in the ConfigMap {ACCEPTED}.")
+        }
+        (None, false) => {
+            "No pod can start without it. ./deploy-paxos-k8s.sh creates it.".to_owned()
+        }
+        (None, true) => format!(
+            "No pod can start without it. Create it from the last accepted file:\n  \
+             kubectl get configmap {ACCEPTED} -n {namespace} \
+             -o 'jsonpath={{.data.cluster\\.yaml}}' > live.yaml\n  \
+             kubectl create configmap paxos-config -n {namespace} --from-file=cluster.yaml=live.yaml"
+        ),
+    };
+    (State::Rejected, format!("{mistakes}\n{advice}"))
 }
 
 fn describe_reuse(reuse: &Reuse, round: &Round) -> String {
@@ -92,12 +105,17 @@ fn describe_obstacle(obstacle: &Obstacle, round: &Round) -> String {
         }
         Obstacle::OtherImage => {
             let proposer = round.proposer_with_other_image().and_then(|proposer| proposer.pod);
-            let image = proposer.map_or("", image_of);
-            format!(
-                "A proposer runs another image than the controller, so edits are not followed. \
-                 Finish the upgrade with ./deploy-paxos-k8s.sh. If you upgrade by hand: kubectl \
-                 set image -n {namespace} statefulset/{CONTROLLER} paxosd={image}"
-            )
+            let own = round.objects.get("Pod", OWN_POD).map(image_of);
+            match proposer.map(image_of).filter(|image| Some(*image) != own) {
+                Some(image) => format!(
+                    "A proposer runs another image than the controller, so edits are not followed. \
+                     Finish the upgrade with ./deploy-paxos-k8s.sh. If you upgrade by hand: \
+                     kubectl set image -n {namespace} statefulset/{CONTROLLER} paxosd={image}"
+                ),
+                None => "A run of ./deploy-paxos-k8s.sh was interrupted while it replaced the \
+                         image, so edits are not followed. Run it again."
+                    .to_owned(),
+            }
         }
         Obstacle::Deleted(names) => format!(
             "The file lists {}, whose Deployment has been deleted. The controller does not \
@@ -167,20 +185,25 @@ fn describe_unready(names: &Names, round: &Round) -> (State, String) {
         );
         return (State::Waiting, reason);
     }
-    // A crashing container alternates between two reasons, which would renew the report each time.
-    let described = names.iter().map(|name| match workload(name) {
+    (State::InProgress, format!("Waiting for a ready pod of {}", describe_pods(names, round)))
+}
+
+/// Lists the nodes `names`, with what their pods wait for, and the command that shows more.
+fn describe_pods(names: &Names, round: &Round) -> String {
+    let described = names.iter().map(|name| match Workload::named(&round.objects, name) {
+        // A crashing container alternates between two reasons, and each would renew the report.
         Some(workload) if workload.is_crashing() => format!("{name} (CrashLoopBackOff)"),
         workload => match workload.and_then(Workload::waiting_reason) {
             Some(reason) => format!("{name} ({reason})"),
             None => name.clone(),
         },
     });
-    let reason = format!(
-        "Waiting for a ready pod of {}. For details: kubectl describe pod -n {namespace} -l app={}",
+    format!(
+        "{}. For details: kubectl describe pod -n {} -l app={}",
         list(described),
+        round.namespace,
         names.first().map_or("", String::as_str)
-    );
-    (State::InProgress, reason)
+    )
 }
 
 fn describe_missing_file(names: &Names, round: &Round) -> String {
@@ -207,7 +230,7 @@ fn describe_members(round: &Round) -> String {
         let present = list(members.acceptors.iter().chain(&members.learners));
         format!("{waiting} They are {present}; `paxosd members` says more.")
     } else {
-        format!("{waiting} It waits for {}.", list(awaited))
+        format!("{waiting} It waits for {}", describe_pods(&awaited, round))
     }
 }
 

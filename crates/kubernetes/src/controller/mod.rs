@@ -141,7 +141,7 @@ impl Process {
         }
         let was_waiting = round.report.as_ref().is_some_and(|old| old.is(State::Waiting, &reason));
         let is_stalled = self.clock.now().since(self.last_progress) >= PATIENCE || was_waiting;
-        if state == State::InProgress && !is_event && is_stalled {
+        if state == State::InProgress && is_stalled && !is_event && !is_paused {
             state = State::Waiting;
         }
         let report = Report::new(state, &reason, confirmed, &round);

@@ -1,13 +1,14 @@
 //! Checks the file in the `ConfigMap` before the controller follows it.
 
 use paxosd_config::{Config, ConfigError, ConfigErrors, Env, Location};
+use paxosd_core::types::Role;
 use paxosd_survey::capacity::size;
 
 use crate::accepted::parse_file;
 use crate::edit::Edit;
 use crate::effects::{memory_shortage, port_mismatch};
 use crate::limits::{Unreachable, incompatibilities, unreachable_value};
-use crate::objects::Objects;
+use crate::objects::{Objects, Pod};
 use crate::{CONFIG_MAP, FILE_KEY};
 
 /// The mistake of adding or removing nodes while the nodes apply no edit before their restart.
@@ -35,6 +36,7 @@ pub(super) fn review(
     if let Some((old, edit)) = accepted.zip(edit) {
         errors.extend(unreachable(&edit, &config, namespace));
         errors.extend(too_little_memory(objects, old, &config));
+        errors.extend(last_client_removed(old, &config));
         errors.extend(mixed_with_restart(&edit, &config));
     }
     if errors.is_empty() { Ok(config) } else { Err(errors) }
@@ -43,9 +45,26 @@ pub(super) fn review(
 /// The ports are also in the pods and the Services, which belong to the script.
 fn wrong_ports(objects: &Objects, config: &Config) -> Vec<ConfigError> {
     let moved = objects.pods().filter(|pod| port_mismatch(None, *pod, config).is_some());
-    let message = "the pod of this node has other ports; write them again, and change ports in \
-                   config/cluster.yaml with ./deploy-paxos-k8s.sh";
-    moved.map(|pod| config.error_at_node(pod.name, message)).collect()
+    let error_of = |pod: Pod<'_>| {
+        let port = |name| pod.container_port(name).unwrap_or_default();
+        let message = format!(
+            "the pod of {} has the ports {} and {}; write them again at once, before a pod \
+             restarts, and change ports only with ./deploy-paxos-k8s.sh",
+            pod.name,
+            port("api"),
+            port("monitor")
+        );
+        config.error_at_node(pod.name, &message)
+    };
+    moved.map(error_of).collect()
+}
+
+/// Callers would lose their way in, and the controller would have no node to copy for an undo.
+fn last_client_removed(old: &Config, new: &Config) -> Option<ConfigError> {
+    let has_client = |config: &Config| config.with_role(Role::Client).next().is_some();
+    let message = "no client node would be left for the callers; keep one, or remove the last one \
+                   with ./deploy-paxos-k8s.sh";
+    (has_client(old) && !has_client(new)).then(|| new.error_at_setting("nodes", message))
 }
 
 fn unreachable(edit: &Edit, config: &Config, namespace: &str) -> Option<ConfigError> {
@@ -101,7 +120,7 @@ mod tests {
             ("name: acceptor2,", "name: voter,", "cannot become voter"),
             ("host: acceptor2,", "host: aceptor2,", "write `host: acceptor2`"),
             ("host: acceptor2,", "host: acceptor2.paxo,", "no Service has the name"),
-            ("api_port: 4002", "api_port: 4102", "with ./deploy-paxos-k8s.sh"),
+            ("api_port: 4002", "api_port: 4102", "acceptor2 has the ports 4002 and 8000"),
             ("# node_key_file", "node_key_file", "the pods have no file"),
             ("# listen_address", "listen_address", "each pod has its own address"),
             ("max_bytes: 603979776", "max_bytes: 2GiB", "learner1 may need 3067 MiB"),
@@ -114,6 +133,13 @@ mod tests {
             assert!(errors.starts_with(&format!("cluster.yaml:{number}:")), "{number}: {errors}");
             assert!(errors.contains(expected), "{errors}");
         }
+    }
+
+    #[test]
+    fn the_last_client_stays() {
+        let with_one = without_node(&shipped_file(), "client1");
+        assert_eq!(judge(&with_one), Ok(()));
+        assert!(judge(&without_node(&with_one, "client2")).unwrap_err().contains("no client node"));
     }
 
     #[test]

@@ -123,6 +123,8 @@ impl Round {
     pub(super) fn situation(&self, is_paused: bool) -> Situation {
         let is_applied =
             |report: &Report| report.state == State::Applied && report.file == self.file_digest();
+        let mut claimed = self.objects.claimed_nodes();
+        claimed.retain(|name| !self.objects.has_unbound_claim(name));
         Situation {
             is_paused,
             has_other_image: self.proposer_with_other_image().is_some(),
@@ -130,7 +132,7 @@ impl Round {
             ledger: self.accepted.ledger.clone(),
             is_accepted: self.accepted.file.as_deref() == self.objects.file(),
             was_applied: self.report.as_ref().is_some_and(is_applied),
-            claimed: self.objects.claimed_nodes(),
+            claimed,
         }
     }
 

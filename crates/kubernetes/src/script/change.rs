@@ -253,7 +253,10 @@ impl<'o> Change<'o> {
             self.manifests.deployments.keys().any(|it| self.role_of(it) == "machine");
         let Some(new_text) = self.wanted.file().filter(|_| !has_machines) else { return Ok(()) };
         let new = parse_file(new_text, &self.env);
-        let Some(running_text) = self.running.file().filter(|_| self.has_nodes_or_data()) else {
+        // If somebody has deleted the `ConfigMap`, the nodes still run with the accepted file.
+        let accepted = Accepted::of(&self.running);
+        let running_text = self.running.file().or(accepted.file.as_ref().map(|_| ""));
+        let Some(running_text) = running_text.filter(|_| self.has_nodes_or_data()) else {
             self.config = new.ok();
             return Ok(());
         };
@@ -268,7 +271,7 @@ impl<'o> Change<'o> {
             }
             Ok(Err(_)) | Err(_) => {
                 self.is_broken = true;
-                let last_good = Accepted::of(&self.running).config(&self.env);
+                let last_good = accepted.config(&self.env);
                 let last_good = last_good.or_else(|| parse_file(&deployed, &self.env).ok());
                 Edit::between(last_good.as_ref().unwrap_or(&new), &new)
             }
@@ -330,7 +333,8 @@ impl<'o> Change<'o> {
             let mut deployments = self.running.of_kind("Deployment");
             deployments.any(|it| name_of(it) == name && annotation(it, IMAGE_ANNOTATION).is_some())
         };
-        let is_own = |name: &str| own.contains(&name) || own.is_empty() && is_marked(name);
+        let is_of_earlier_release = own.is_empty() && Accepted::of(&self.running).ledger.is_none();
+        let is_own = |name: &str| own.contains(&name) || is_of_earlier_release && is_marked(name);
         let foreign =
             self.removed.iter().filter(|it| !is_own(it) && !self.options.removable.contains(it));
         foreign.map(String::as_str).collect()

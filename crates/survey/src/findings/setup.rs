@@ -9,6 +9,7 @@ use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{NodeReport, QueriedNode, QueryFailure};
 use crate::cluster::{Finding, Severity};
+use crate::{ControllerReport, ControllerState};
 
 /// A node is reported if it restarts at least this often within ten minutes. Fewer restarts are
 /// normal, for example during an upgrade.
@@ -118,7 +119,10 @@ impl ClusterView<'_> {
             join_names(&nodes),
             singular_or_plural(&nodes, "restarts", "restart")
         );
-        let advice = if self.is_controller_working() {
+        let state = self.running_controller().and_then(ControllerReport::present_state);
+        let advice = if state == Some(ControllerState::Rejected) {
+            "Do not restart a node with this file, which the controller has rejected."
+        } else if self.is_controller_working() {
             "Wait: the controller restarts the nodes, one at a time."
         } else {
             "Restart one node after the other."
