@@ -41,6 +41,20 @@ fn why_and_the_metrics_show_the_report_about_the_present_file() {
     assert_eq!(refused["advice"], "Line 7 is the reason. Do this.");
 }
 
+#[test]
+fn why_advises_no_restart_by_hand_while_the_controller_works_or_has_rejected_the_file() {
+    let cluster = start_with_copy(|_| {});
+    rewrite(&cluster, |config| config.limits.peer_queue_frames += 1);
+    for (state, advice) in [("in progress", "Wait: the controller"), ("rejected", "Do not restart")]
+    {
+        report(&cluster, state, 0);
+        cluster.poll(&format!("`why` advises: {advice}"), || {
+            let waits = findings(&cluster)?.into_iter().find(|it| it["kind"] == "config_waits")?;
+            waits["advice"].as_str()?.starts_with(advice).then_some(())
+        });
+    }
+}
+
 /// Writes a report about the present file, whose heartbeat is `age_s` old. Returns the heartbeat.
 fn report(cluster: &Cluster, state: &str, age_s: u64) -> u64 {
     let heartbeat_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() - age_s;
