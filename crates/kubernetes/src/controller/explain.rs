@@ -64,7 +64,8 @@ fn rejected(mistakes: &str, round: &Round) -> (State, String) {
             "No pod can start without it. Create it from the last accepted file:\n  \
              kubectl get configmap {ACCEPTED} -n {namespace} \
              -o 'jsonpath={{.data.cluster\\.yaml}}' > live.yaml\n  \
-             kubectl create configmap paxos-config -n {namespace} --from-file=cluster.yaml=live.yaml"
+             kubectl create configmap paxos-config -n {namespace} \
+             --from-file=cluster.yaml=live.yaml"
         ),
     };
     (State::Rejected, format!("{mistakes}\n{advice}"))
