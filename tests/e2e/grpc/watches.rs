@@ -11,6 +11,8 @@ use paxosd::etcd::messages::{
     CompactionRequest, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest,
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use serde_json::json;
+use testkit::etcd::server::Server;
 use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
 use testkit::secured::without_tls;
@@ -39,6 +41,34 @@ fn a_compaction_does_not_end_a_watch_that_has_missed_nothing() {
     let mut late = begin(&connection, WatchCreateRequest { start_revision: 2, ..of("quiet") });
     let WatchResponse { canceled, compact_revision, .. } = next(&mut late);
     assert_eq!((canceled, compact_revision), (true, revision - 1));
+}
+
+#[test]
+fn a_watch_from_a_negative_revision_is_refused_and_its_stream_continues() {
+    let (cluster, connection) = start_with(tolerate_load);
+    let json_client = Server::at(cluster.node("client1").api_port);
+    let mut stream = begin(&connection, of("k"));
+    let reason = "etcdserver: mvcc: required revision has been compacted";
+
+    for start_revision in [-1, -100, i64::MIN] {
+        stream.send(&create(WatchCreateRequest { start_revision, ..of("k") }));
+        let refusal = next(&mut stream);
+        assert_eq!((refusal.watch_id, refusal.created, refusal.canceled), (-1, true, true));
+        assert_eq!(refusal.cancel_reason, reason);
+
+        let request =
+            json!({ "create_request": { "key": "aw==", "start_revision": start_revision } });
+        let message = json_client.messages("/v3/watch", request.to_string()).next().unwrap();
+        let expected = json!({
+            "header": message["result"]["header"], "watch_id": "-1",
+            "created": true, "canceled": true, "cancel_reason": reason,
+        });
+        assert_eq!(message["result"], expected);
+    }
+
+    let revision = write(&connection, "k", 1);
+    assert_eq!(revisions(&next(&mut stream)), [revision]);
+    assert_eq!(progress(&mut stream), revision);
 }
 
 #[test]

@@ -41,6 +41,10 @@ const PENDING_CREATES_MAX: usize = 1024;
 const PERMISSION_DENIED_CANCEL_REASON: &str =
     "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
+/// etcd's cancel reason for a watch with a negative start revision.
+const NEGATIVE_REVISION_CANCEL_REASON: &str =
+    "etcdserver: mvcc: required revision has been compacted";
+
 /// The id and the options that the caller has for one open watch.
 #[derive(Clone, Copy)]
 struct OpenWatch {
@@ -219,7 +223,7 @@ impl WatchCall {
             self.cut_off_check_at = Instant::now() + self.etcd.timeout();
         }
         self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
-        let allowed = match paxosd_etcd::watch(request) {
+        let allowed = match requested_watch(request) {
             Ok(watch) => match self.etcd.check_scope(&watch.keys, Scope::check_read).await {
                 Err(error) if error.code != paxosd_etcd::Code::PermissionDenied => {
                     return Err(error);
@@ -370,6 +374,15 @@ impl WatchCall {
             ..WatchResponse::default()
         }
     }
+}
+
+/// Returns the watch that `request` describes, or the cancel reason if the request is invalid. Like
+/// etcd, this checks the start revision before the keys.
+fn requested_watch(request: &WatchCreateRequest) -> Result<Watch, &'static str> {
+    if request.start_revision < 0 {
+        return Err(NEGATIVE_REVISION_CANCEL_REASON);
+    }
+    paxosd_etcd::watch(request)
 }
 
 /// Returns the error for a stream that has ended for `reason`. Clients open a new stream after each
