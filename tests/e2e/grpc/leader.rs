@@ -2,7 +2,8 @@
 
 use paxosd::config::Config;
 use paxosd::etcd::messages::{
-    HealthCheckResponse, LeaderRequest, LeaderResponse, LockRequest, RangeRequest, ServingStatus,
+    HealthCheckResponse, LeaderRequest, LeaderResponse, LockRequest, LockResponse, RangeRequest,
+    ServingStatus, UnlockRequest, WatchResponse,
 };
 use paxosd::types::Role;
 use testkit::grpc::blocking::{Call, Connection};
@@ -12,7 +13,7 @@ use testkit::turns::heavy;
 
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
-    renewals, start_with, watch, when_writable,
+    renew, renewals, start_with, tolerate_load, watch, when_writable,
 };
 use crate::Cluster;
 use crate::support::released;
@@ -33,6 +34,45 @@ fn calls_that_need_a_leader_end_beside_released_nodes_too() {
     let mut cluster = released::all_but("client1", slow_timeouts);
     cluster.start_all();
     cut_off_and_heal(&cluster, &when_writable(&cluster));
+}
+
+#[test]
+fn long_lived_calls_that_need_a_leader_outlast_a_short_outage() {
+    heavy("a leader must be back within two seconds");
+    apart("only the proposers pause");
+    let (cluster, plain) = start_with(tolerate_load);
+    let strict = plain.with("hasleader", "true");
+    let status = |call: &mut Call| call.next::<HealthCheckResponse>().unwrap().status;
+    let mut health = strict.call(WATCH_HEALTH, &());
+    assert_eq!(status(&mut health), ServingStatus::Serving);
+    let lock = LockRequest { name: "lock".into(), lease: 0 };
+    let holder = strict.call(LOCK, &lock).whole::<LockResponse>().unwrap();
+    let name = LeaderRequest { name: lock.name.clone() };
+    let mut observer = strict.call("/v3electionpb.Election/Observe", &name);
+    observer.next::<LeaderResponse>().unwrap();
+    let waiter = strict.call(LOCK, &lock);
+    cluster.poll("a caller waits for the lock", || (count(&plain, "lock/") == 2).then_some(()));
+    let (mut renewals, mut watch) = (renewals(&strict), watch(&strict));
+    let proposers = cluster.names_of(Role::Proposer);
+
+    for proposer in &proposers {
+        cluster.pause(proposer);
+    }
+    assert_eq!(status(&mut health), ServingStatus::NotServing);
+    let new_stream = strict.stream(KEEP_ALIVE, &RENEWAL);
+    assert_eq!(new_stream.status(), (14, "etcdserver: no leader".to_owned()));
+    for proposer in &proposers {
+        cluster.resume(proposer);
+    }
+
+    assert_eq!(status(&mut health), ServingStatus::Serving);
+    renew(&mut renewals);
+    assert_eq!(plain.call(PUT, &put("k", 1)).status(), OK);
+    assert_eq!(watch.next::<WatchResponse>().unwrap().events.len(), 1);
+    let unlock = UnlockRequest { key: holder.key };
+    assert_eq!(plain.call("/v3lockpb.Lock/Unlock", &unlock).status(), OK);
+    let next_holder = waiter.whole::<LockResponse>().unwrap();
+    assert_eq!(observer.next::<LeaderResponse>().unwrap().kv.unwrap().key, next_holder.key);
 }
 
 /// A node is cut off after three seconds, long before its calls time out.

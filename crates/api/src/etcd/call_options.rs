@@ -34,7 +34,7 @@ pub(super) struct CallOptions {
     rpc: Rpc,
     /// When the caller's `grpc-timeout` expires, or `None` if it has set no timeout.
     deadline: Option<Instant>,
-    /// Whether the call fails as soon as this node is cut off from the leader.
+    /// Whether the call is refused while this node is cut off from the leader.
     pub(super) needs_leader: bool,
 }
 
@@ -52,15 +52,26 @@ impl CallOptions {
         Ok(Self { rpc, deadline, needs_leader: demands_leader(format, headers) })
     }
 
-    /// Returns how long this node must be cut off from the leader before the call is aborted, or
-    /// `None` if the call is never aborted for that reason.
-    fn outage_that_aborts_call(&self) -> Option<Break> {
+    /// Returns how long this node must be cut off from the leader before the call is refused, or
+    /// `None` if the call is never refused for that reason.
+    fn outage_that_refuses_call(&self) -> Option<Break> {
         if self.needs_leader {
             return Some(Break::Short);
         }
-        // Abort a lease renewal after a long outage, even if it does not require a leader. The
+        // Refuse a lease renewal after a long outage, even if it does not require a leader. The
         // lease would expire while its holder waits here, so the holder must try another node.
         (self.rpc == Rpc::LeaseKeepAlive).then_some(Break::Long)
+    }
+
+    /// Returns how long this node must be cut off from the leader before the call is aborted once
+    /// it has started, or `None` if the call is never aborted for that reason.
+    ///
+    /// As in etcd, a long-lived call outlasts a short outage, because starting it again costs much
+    /// more than retrying a refused call. Kubernetes lists all its objects again when its watches
+    /// end, and a caller that waits for a lock loses its place in the queue.
+    fn outage_that_aborts_call(&self) -> Option<Break> {
+        let outage = self.outage_that_refuses_call()?;
+        Some(if is_long_lived(self.rpc) { Break::Long } else { outage })
     }
 
     /// Checks whether the call may start.
@@ -68,7 +79,7 @@ impl CallOptions {
     /// # Errors
     /// When the node is cut off for too long, or the deadline has passed. Nothing was changed then.
     pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
-        if self.outage_that_aborts_call().is_some_and(|outage| shared.is_in_break(outage)) {
+        if self.outage_that_refuses_call().is_some_and(|outage| shared.is_in_break(outage)) {
             return Err(Error::unavailable(NO_LEADER_ERROR_TEXT));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
@@ -148,6 +159,21 @@ pub(super) const fn is_write(rpc: Rpc) -> bool {
             | Rpc::Unlock
             | Rpc::Proclaim
             | Rpc::Resign
+    )
+}
+
+/// Returns whether `rpc` is a stream, or waits for a lock or an election.
+const fn is_long_lived(rpc: Rpc) -> bool {
+    matches!(
+        rpc,
+        Rpc::Watch
+            | Rpc::LeaseKeepAlive
+            | Rpc::Observe
+            | Rpc::Snapshot
+            | Rpc::RangeStream
+            | Rpc::HealthWatch
+            | Rpc::Lock
+            | Rpc::Campaign
     )
 }
 
