@@ -103,6 +103,25 @@ fn compare_streams(etcd: &Server, client: &Server) {
 }
 
 #[test]
+fn the_error_that_ends_a_json_stream_has_the_fields_of_old_and_new_versions_of_etcd() {
+    without_tls("the client for JSON streams does not encrypt");
+    let mut cluster = Cluster::ten();
+    cluster.wait_for_format();
+    let client = Server::at(cluster.node("client1").api_port);
+    let request = json!({ "create_request": { "key": "YQ==" } });
+    let mut messages = client.messages("/v3/watch", request.to_string());
+    assert_eq!(messages.next().unwrap()["result"]["created"], true);
+
+    cluster.terminate("client1");
+
+    let expected = json!({ "error": {
+        "grpc_code": 14, "http_code": 503, "http_status": "Service Unavailable",
+        "code": 14, "message": "etcdserver: server stopped",
+    }});
+    assert_eq!(messages.next(), Some(expected));
+}
+
+#[test]
 fn a_serializable_read_sees_what_its_node_has_confirmed() {
     let cluster = Cluster::start();
     cluster.wait_for_format();

@@ -306,12 +306,16 @@ fn wrap_in_result_field(message: &impl Serialize) -> impl Serialize {
     Body { result: message }
 }
 
-/// Returns the JSON form of an error in a stream. Older clients read `grpc_code` and `http_code`.
+/// Returns the JSON form of an error in a stream. Clients of etcd 3.5 and earlier read
+/// `grpc_code`, `http_code` and `http_status`. APISIX throws an exception if `http_code` is 500 or
+/// more and `http_status` is missing.
 fn json_error(error: &Error) -> impl Serialize {
     let code = error.code.number();
     let status = error.code.status();
+    let status_text = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
     json!({ "error": {
-        "grpc_code": code, "http_code": status, "code": code, "message": error.text,
+        "grpc_code": code, "http_code": status, "http_status": status_text,
+        "code": code, "message": error.text,
     }})
 }
 
