@@ -342,6 +342,10 @@ message live_edit 'warning: somebody has edited the ConfigMap since the last dep
   %s'
 message edited_meanwhile 'somebody has edited the ConfigMap during this run. Run this again to see the new plan.' \
     'alguém editou o ConfigMap durante esta execução. Execute de novo para ver o novo plano.'
+message nodes_changed_meanwhile 'the controller has created or stopped nodes since the plan was made, so this run changed nothing. Run this again.' \
+    'o controlador criou ou parou nós depois que o plano foi feito, então esta execução não alterou nada. Execute de novo.'
+message kept_stopped 'the overlay or somebody else keeps %s scaled to 0, so its vote is missing. Start it, or run this again with --without %s' \
+    'o overlay ou outra pessoa mantém %s com 0 réplicas, então falta o seu voto. Inicie-o, ou execute de novo com --without %s'
 message deleted_meanwhile 'somebody has deleted the Deployment %s during this run. Run this again to create it.' \
     'alguém apagou o Deployment %s durante esta execução. Execute de novo para criá-lo.'
 message file_refused_by_nodes 'the nodes would refuse this file:

@@ -88,9 +88,10 @@ apply_documents() { kubectl apply -f - | sed '/ unchanged$/d'; }
 
 controller_manifests() { cat -- "$root/k8s/controller/controller.yaml"; }
 
-# fetching_command: prints the command that replaces config/cluster.yaml with the running file.
+# fetching_command NAME: prints the command that replaces config/cluster.yaml with the file in this
+# ConfigMap.
 fetching_command() {
-    printf '%s' "kubectl get configmap paxos-config -n $namespace"
+    printf '%s' "kubectl get configmap $1 -n $namespace"
     printf '%s' " -o 'jsonpath={.data.cluster\\.yaml}' >config/cluster.yaml"
 }
 

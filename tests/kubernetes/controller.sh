@@ -163,9 +163,11 @@ undo_wrong_ports() {
     edit 's/api_port: 400([12])/api_port: 410\1/'
     reaches rejected 'acceptor1 has the ports 4001 and 8000'
     kubectl rollout restart -n paxos deployment/acceptor{1,2}
+    printf 'deployment/acceptor%s\n' 1 2 | xargs -n 1 kubectl rollout status -n paxos --timeout=2m
     soon 'no leader' bash -c "$(declare -f paxosd_in); paxosd_in client2 status || true"
     edit 's/api_port: 410([12])/api_port: 400\1/'
     reaches applied
+    soon 'Restarting acceptor1' kubectl logs -n paxos paxos-controller-0
     soon revision call "$service" /keys/survivor -X PUT -d ports
 }
 
@@ -252,10 +254,10 @@ change_a_secured_cluster() {
     reaches applied
     start_writer "$(address_of client-services -n paxos):80"
     # First the Secret is the only way to ask the nodes, and then it is missing.
-    kubectl get role paxos-controller -n paxos -o json | jq 'del(.metadata.resourceVersion)' >role
-    jq 'del(.rules[] | select(.resources == ["pods/exec"]))' role | kubectl replace -f -
+    kubectl get role paxos-controller -n paxos -o json | jq 'del(.metadata.resourceVersion)' >role.json
+    jq 'del(.rules[] | select(.resources == ["pods/exec"]))' role.json | kubectl replace -f -
     replace_learner learner1 learner3 11
-    kubectl replace -f role
+    kubectl replace -f role.json
     kubectl delete secret paxos-monitoring -n paxos
     kubectl delete pod paxos-controller-0 -n paxos
     replace_learner learner2 learner4 12

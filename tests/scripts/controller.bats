@@ -277,3 +277,31 @@ YAML
     no_calls 'applied ConfigMap'
     [ -z "$(holder)" ]
 }
+
+@test "a node that the controller creates after the plan stops the run" {
+    deploy
+    # shellcheck disable=SC2016 # The stand-in expands it.
+    during '^get statefulset' 'printf "learner3 1 1\n" >>"$STANDIN/deployments"'
+    run deploy --tag 7
+    [[ $status -eq 4 && $output == *'since the plan was made'* ]]
+    no_calls 'apply -f'
+}
+
+@test "a deleted ConfigMap is not taken for a new cluster" {
+    add_acceptor4 config/cluster.yaml
+    acceptors 1 2 3 4
+    deploy
+    rm -f "$STANDIN"/{running,stored/ConfigMap.paxos-config,paxosd-*}
+    cp "$ROOT/config/cluster.yaml" config/
+    refused 4 '--remove acceptor4'
+}
+
+@test "a typo in the ConfigMap does not hide that a protection would end" {
+    deploy
+    sed -i 's|# tokens_file: tokens.yaml|tokens_file: /t|; s|# node_key_file: node.key|node_key_file: /k|' \
+        config/cluster.yaml
+    deploy
+    printf 'elektion: {}\n' >>"$STANDIN/running"
+    cp "$ROOT/config/cluster.yaml" config/
+    refused 4 'would stop demanding: tokens'
+}

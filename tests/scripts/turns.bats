@@ -62,3 +62,15 @@ updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied
     [[ $status -eq 1 && $output == *'proposer1 did not come back'*'To go back'* ]]
     [[ $(updated) == 'proposer2 '*' proposer3 proposer1' ]]
 }
+
+@test "no node restarts while the overlay keeps an acceptor stopped, unless it is left out" {
+    deploy
+    printf '  - target: {kind: Deployment, name: acceptor3}\n    patch: "%s"\n' \
+        '[{op: replace, path: /spec/replicas, value: 0}]' >>k8s/overlays/minikube/kustomization.yaml
+    rm "$STANDIN/unchanged"
+    run deploy
+    [[ $status -eq 1 && $output == *'keeps acceptor3 scaled to 0'* ]]
+    run deploy --tag 7
+    [[ $status -eq 1 && $output == *'--without acceptor3'* && $(updated) == acceptor3 ]]
+    deploy --tag 7 --without acceptor3
+}

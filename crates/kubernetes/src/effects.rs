@@ -7,6 +7,7 @@ use paxosd_config::{Config, NodeConfig, TlsMode, variable};
 use paxosd_core::types::Role;
 use paxosd_survey::capacity::memory_needed;
 
+use crate::accepted::Accepted;
 use crate::objects::{Objects, Pod};
 
 /// One consequence of applying new manifests.
@@ -120,10 +121,11 @@ fn effects_on_pod(running: &Objects, wanted: &Objects, new: Pod<'_>) -> Vec<PodE
     effects
 }
 
-/// If the deployed file is invalid, the running nodes have ignored it. Falls back on the new file
-/// then, read with the old pod's variables, because those still apply.
+/// If the deployed file is invalid, the running nodes have ignored it. Falls back on the accepted
+/// copy then, or else on the new file. Both are read with the old pod's variables.
 fn config_of_old_pod(running: &Objects, wanted: &Objects, old: Pod<'_>) -> Option<Config> {
-    running.config_of(old).or_else(|| wanted.config_of(old))
+    let accepted = || Accepted::of(running).config(&old.env());
+    running.config_of(old).or_else(accepted).or_else(|| wanted.config_of(old))
 }
 
 fn nodes_in(pod: Pod<'_>, config: &Config) -> Vec<PodEffect> {

@@ -74,14 +74,6 @@ impl Objects {
         claims.filter_map(|claim| Some(name_of(claim).strip_suffix("-data")?.to_owned())).collect()
     }
 
-    /// Returns whether the claim of the node `name` still waits for its first volume.
-    pub(crate) fn has_unbound_claim(&self, name: &str) -> bool {
-        self.get("PersistentVolumeClaim", &format!("{name}-data")).is_some_and(|claim| {
-            text_at(claim, "/status/phase") == "Pending"
-                && text_at(claim, "/spec/volumeName").is_empty()
-        })
-    }
-
     /// Returns the settings that the pods' variables give to all nodes. The file may be valid only
     /// with them.
     pub(crate) fn shared_settings(&self) -> Env {

@@ -13,7 +13,7 @@ use testkit::turns::heavy;
 
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
-    renew, renewals, start_with, tolerate_load, watch, when_writable,
+    renewals, start_with, tolerate_load, watch, when_writable,
 };
 use crate::Cluster;
 use crate::support::released;
@@ -52,7 +52,7 @@ fn long_lived_calls_that_need_a_leader_outlast_a_short_outage() {
     observer.next::<LeaderResponse>().unwrap();
     let waiter = strict.call(LOCK, &lock);
     cluster.poll("a caller waits for the lock", || (count(&plain, "lock/") == 2).then_some(()));
-    let (mut renewals, mut watch) = (renewals(&strict), watch(&strict));
+    let (renewals, mut watch) = (renewals(&strict), watch(&strict));
     let proposers = cluster.names_of(Role::Proposer);
 
     for proposer in &proposers {
@@ -61,12 +61,13 @@ fn long_lived_calls_that_need_a_leader_outlast_a_short_outage() {
     assert_eq!(status(&mut health), ServingStatus::NotServing);
     let new_stream = strict.stream(KEEP_ALIVE, &RENEWAL);
     assert_eq!(new_stream.status(), (14, "etcdserver: no leader".to_owned()));
+    // The holder of a short lease must move to another node at once.
+    assert_eq!(renewals.status(), (14, "etcdserver: no leader".to_owned()));
     for proposer in &proposers {
         cluster.resume(proposer);
     }
 
     assert_eq!(status(&mut health), ServingStatus::Serving);
-    renew(&mut renewals);
     assert_eq!(plain.call(PUT, &put("k", 1)).status(), OK);
     assert_eq!(watch.next::<WatchResponse>().unwrap().events.len(), 1);
     let unlock = UnlockRequest { key: holder.key };

@@ -162,12 +162,12 @@ pub(super) const fn is_write(rpc: Rpc) -> bool {
     )
 }
 
-/// Returns whether `rpc` is a stream, or waits for a lock or an election.
+/// Returns whether `rpc` is a stream, or waits for a lock or an election. A stream of lease
+/// renewals does not count: its caller must move to another node before a short lease expires.
 const fn is_long_lived(rpc: Rpc) -> bool {
     matches!(
         rpc,
         Rpc::Watch
-            | Rpc::LeaseKeepAlive
             | Rpc::Observe
             | Rpc::Snapshot
             | Rpc::RangeStream

@@ -60,8 +60,9 @@ impl Comparison<'_> {
         })
     }
 
-    /// Returns whether `name` is an acceptor to which no proposer has a link, while none leads. Any
-    /// node that does not respond might be the leader, so all that could be have to respond.
+    /// Returns whether `name` is an acceptor to which no listed proposer has a link, while there is
+    /// no leader. A proposer or a leaving node that does not respond might be the leader, so all of
+    /// them have to respond.
     pub(super) fn is_cut_off(self, name: &str) -> bool {
         let Self { desired, observed, .. } = self;
         let proposers = self.nodes_where(|other| {

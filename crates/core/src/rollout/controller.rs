@@ -22,8 +22,10 @@ pub struct Situation {
     pub has_other_image: bool,
     /// The nodes of the file in the `ConfigMap`, or `None` if that file has a mistake.
     pub listing: Option<Listing>,
-    /// The stored ledger, or `None` if no file has been accepted yet.
+    /// The stored ledger, if there is one.
     pub ledger: Option<Ledger>,
+    /// Whether a copy of some accepted file is stored. The script may store a ledger without one.
+    pub has_copy: bool,
     /// Whether the stored copy is the file in the `ConfigMap`.
     pub is_accepted: bool,
     /// Whether the stored report says that a file with this text has been applied.
@@ -169,10 +171,10 @@ fn admit(situation: &Situation, listing: &Listing, observed: &Observed) -> Resul
 /// The first file cannot be compared with a copy. So it needs the leader as its witness, which
 /// shows that the cluster works with that file.
 fn wait_for_witness(situation: &Situation, listing: &Listing, observed: &Observed) -> Option<Wait> {
-    let witnesses: Names = match (&situation.ledger, &observed.leader) {
-        (None, None) => return Some(Wait::NoLeader),
-        (None, Some(leader)) => [leader.name.clone()].into(),
-        (Some(_), _) => listing.keys().filter(|name| observed.is_running(name)).cloned().collect(),
+    let witnesses: Names = match (situation.has_copy, &observed.leader) {
+        (false, None) => return Some(Wait::NoLeader),
+        (false, Some(leader)) => [leader.name.clone()].into(),
+        (true, _) => listing.keys().filter(|name| observed.is_running(name)).cloned().collect(),
     };
     let is_witnessed =
         witnesses.iter().any(|name| observed.has_file(name)) || planted(Bug::AcceptUnusableFile);

@@ -11,7 +11,7 @@ use paxosd_core::types::Role;
 use serde_json::Value;
 
 use super::api::{Api, ApiError, Kind};
-use super::round::{RESTARTED_FOR_ANNOTATION, Round, is_generated};
+use super::round::{FIRST_CLAIM_ANNOTATION, RESTARTED_FOR_ANNOTATION, Round, is_generated};
 use super::routes;
 use super::template::{Disagreement, derive};
 use crate::join;
@@ -141,8 +141,9 @@ impl Actions<'_> {
         let deployment = copy("Deployment", "")?.ok_or_else(no_original)?;
         let mut new = vec![(Kind::SERVICE, copy("Service", "")?.ok_or_else(no_original)?)];
         if Pod::of(&deployment).has_claim() {
-            let claim = copy("PersistentVolumeClaim", "-data")?;
-            new.push((Kind::CLAIM, claim.ok_or_else(no_original)?));
+            let mut claim = copy("PersistentVolumeClaim", "-data")?.ok_or_else(no_original)?;
+            set(&mut claim, &["metadata", "annotations", FIRST_CLAIM_ANNOTATION], "true");
+            new.push((Kind::CLAIM, claim));
         }
         for secret in Pod::of(&deployment).required_secrets() {
             if self.api.get(Kind::SECRET, secret).await?.is_none() {
@@ -185,7 +186,7 @@ impl Actions<'_> {
             self.api.delete(Kind::SERVICE, &service).await?;
         }
         let mut ledger = self.ledger();
-        if objects.has_unbound_claim(name) {
+        if self.round.has_unused_claim(name) {
             ledger.forget(name);
         } else {
             ledger.mark_removed(name, objects.claimed_nodes().contains(name));

@@ -23,6 +23,9 @@ const GENERATED_ANNOTATION: &str = "paxosd-generated";
 /// restarted the pod.
 pub(super) const RESTARTED_FOR_ANNOTATION: &str = "paxosd-restarted-for";
 
+/// The annotation of a claim that the controller has created, and so is the first of its name.
+pub(super) const FIRST_CLAIM_ANNOTATION: &str = "paxosd-first-claim";
+
 /// One observation of the cluster.
 #[derive(Debug)]
 pub(super) struct Round {
@@ -124,16 +127,27 @@ impl Round {
         let is_applied =
             |report: &Report| report.state == State::Applied && report.file == self.file_digest();
         let mut claimed = self.objects.claimed_nodes();
-        claimed.retain(|name| !self.objects.has_unbound_claim(name));
+        claimed.retain(|name| !self.has_unused_claim(name));
         Situation {
             is_paused,
             has_other_image: self.proposer_with_other_image().is_some(),
             listing: self.config().map(listing_of),
             ledger: self.accepted.ledger.clone(),
+            has_copy: self.accepted.config(&self.env).is_some(),
             is_accepted: self.accepted.file.as_deref() == self.objects.file(),
             was_applied: self.report.as_ref().is_some_and(is_applied),
             claimed,
         }
+    }
+
+    /// Returns whether the node `name` has never had a volume. That is known only if the controller
+    /// has created its claim, and that claim still waits for a volume.
+    pub(super) fn has_unused_claim(&self, name: &str) -> bool {
+        self.objects.get("PersistentVolumeClaim", &format!("{name}-data")).is_some_and(|claim| {
+            annotation(claim, FIRST_CLAIM_ANNOTATION).is_some()
+                && text_at(claim, "/status/phase") == "Pending"
+                && text_at(claim, "/spec/volumeName").is_empty()
+        })
     }
 
     /// Returns a running proposer whose image is not that of the controller. It compares pods,

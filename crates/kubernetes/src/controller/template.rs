@@ -8,7 +8,7 @@
 use paxosd_config::NodeConfig;
 use serde_json::{Value, json};
 
-use super::round::RESTARTED_FOR_ANNOTATION;
+use super::round::{FIRST_CLAIM_ANNOTATION, RESTARTED_FOR_ANNOTATION};
 use crate::IMAGE_ANNOTATION;
 use crate::json::{
     annotation, array_at_mut, first_difference, kind_of, remove_fields, set, text_at, value_at,
@@ -23,8 +23,9 @@ const UNCOMPARED_ANNOTATIONS: [&str; 3] =
     [LAST_APPLIED_ANNOTATION, IMAGE_ANNOTATION, "paxosd-source"];
 
 /// The beginnings of the labels and annotations that belong to the original object alone.
-const UNINHERITED_PREFIXES: [&str; 16] = [
+const UNINHERITED_PREFIXES: [&str; 17] = [
     // The history of the object, and the binding of a claim.
+    FIRST_CLAIM_ANNOTATION,
     "deployment.kubernetes.io/",
     "kubernetes.io/change-cause",
     "pv.kubernetes.io/",

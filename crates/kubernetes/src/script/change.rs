@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use paxosd_config::{Config, ConfigErrors, Env};
-use paxosd_core::rollout::{Desired, DesiredNode, FileChange, Names, Operator, PodState};
+use paxosd_core::rollout::{Desired, DesiredNode, FileChange, Names, Operator, PodState, Stage};
 use paxosd_core::types::Role;
 
 use super::Options;
@@ -253,9 +253,9 @@ impl<'o> Change<'o> {
             self.manifests.deployments.keys().any(|it| self.role_of(it) == "machine");
         let Some(new_text) = self.wanted.file().filter(|_| !has_machines) else { return Ok(()) };
         let new = parse_file(new_text, &self.env);
-        // If somebody has deleted the `ConfigMap`, the nodes still run with the accepted file.
+        // If somebody has deleted the `ConfigMap`, the nodes still run with an earlier file.
         let accepted = Accepted::of(&self.running);
-        let running_text = self.running.file().or(accepted.file.as_ref().map(|_| ""));
+        let running_text = self.running.file().or(accepted.ledger.as_ref().map(|_| ""));
         let Some(running_text) = running_text.filter(|_| self.has_nodes_or_data()) else {
             self.config = new.ok();
             return Ok(());
@@ -315,8 +315,12 @@ impl<'o> Change<'o> {
         let mut removed: Vec<String> =
             self.edited(NodeChange::Remove).into_iter().map(str::to_owned).collect();
         let own = self.own_nodes();
+        // Without the `ConfigMap` and its annotations, only the ledger knows the deployed nodes.
+        let ledger = Accepted::of(&self.running).ledger.filter(|_| self.running.file().is_none());
+        let deployed = ledger.unwrap_or_default().at_stage(Stage::Created);
         for name in self.running.pods().map(|pod| pod.name) {
             let was_listed = own.contains(&name)
+                || deployed.contains(name)
                 || self.is_broken && mentions_host(self.running.file().unwrap_or_default(), name);
             if was_listed && new.named(name).is_none() && !removed.iter().any(|it| it == name) {
                 removed.push(name.to_owned());

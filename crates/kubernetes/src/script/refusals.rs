@@ -5,10 +5,11 @@ use paxosd_survey::capacity::size;
 
 use super::change::Change;
 use super::shell::{Abort, REFUSED, Shell, command};
+use crate::accepted::{ACCEPTED, Accepted};
 use crate::edit::NodeChange;
 use crate::effects::{Effect, PodEffect};
-use crate::join;
 use crate::limits::{Unreachable, unreachable_value};
+use crate::{CONFIG_MAP, join};
 
 /// Checks that the other nodes can do without those that `--without` names.
 pub(super) fn check_lost_nodes(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
@@ -115,7 +116,7 @@ fn check_removed(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort
         return Ok(());
     }
     let options = join(foreign.iter().map(|name| format!("--remove {name}")), " ");
-    refuse("added_by_hand", &[&foreign.join(" "), &shell.read(&["fetching_command"])?, &options])
+    refuse("added_by_hand", &[&foreign.join(" "), &fetching_command(shell, change)?, &options])
 }
 
 fn check_edit(change: &Change<'_>) -> Result<(), Abort> {
@@ -170,10 +171,19 @@ fn check_volumes(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort
 /// Says that `config/cluster.yaml` may be stale, if somebody has edited the `ConfigMap`.
 pub(super) fn show_live_edit(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
     if change.replaces_live_edit && !change.is_broken {
-        let command = shell.read(&["fetching_command"])?;
+        let command = fetching_command(shell, change)?;
         shell.warn("live_edit", &[&command])?;
     }
     Ok(())
+}
+
+/// Returns the command that fetches the file with which the nodes run.
+fn fetching_command(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<String, Abort> {
+    let has_copy = Accepted::of(&change.running).file.is_some();
+    shell.read(&[
+        "fetching_command",
+        if change.is_broken && has_copy { ACCEPTED } else { CONFIG_MAP },
+    ])
 }
 
 /// The pods of a new cluster can wait for their Secrets.

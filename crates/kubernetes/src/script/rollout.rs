@@ -123,6 +123,12 @@ impl Rollout {
         change: &Change<'_>,
     ) -> Result<(), Abort> {
         self.observe(shell, change).await?;
+        // The controller may have gone on with an edit between the plan and its pause.
+        let names =
+            |objects: &Objects| objects.pods().map(|pod| pod.name.to_owned()).collect::<Names>();
+        if change.has_controller && names(&self.objects) != names(&change.running) {
+            return Err(Abort::message(REFUSED, "nodes_changed_meanwhile", &[]));
+        }
         change.manifests.apply_surroundings(shell, &change.running)?;
         if change.running.file().is_some() {
             record_run(shell, change)?;
@@ -142,6 +148,8 @@ impl Rollout {
                 Step::Wait(wait) => {
                     self.waiting.wait(shell, change, wait, &self.observed).await?;
                 }
+                // The remaining changes may stop a pod, so observe again after them.
+                Step::Done if self.apply_remaining(shell, change)? => {}
                 Step::Done => return self.finish(shell, change),
             }
             self.observe(shell, change).await?;
@@ -232,6 +240,12 @@ impl Rollout {
         for name in self.applied.intersection(&names.clone()) {
             match self.observed.pod(name) {
                 None => return Err(Abort::message(FAILED, "deleted_meanwhile", &[name])),
+                // Going on without a vote needs `--without`, which checks the quorum.
+                Some(PodState::ScaledDown)
+                    if matches!(change.role_of(name), "acceptor" | "machine") =>
+                {
+                    return Err(Abort::message(FAILED, "kept_stopped", &[name, name]));
+                }
                 // The overlay or a person keeps this node stopped, so do not wait for it.
                 Some(PodState::ScaledDown) => {
                     self.desired.nodes.remove(name);
@@ -316,14 +330,27 @@ impl Rollout {
         Ok(())
     }
 
-    /// Applies what is left, and records the result for later runs and for the controller.
-    fn finish(&mut self, shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
-        // Only the labels and the like of these Deployments can differ.
-        let rest =
-            change.manifests.text_of(change.nodes().filter(|it| !self.applied.contains(*it)));
-        if !rest.is_empty() && !shell.capture(&rest, &["kubectl", "diff", "-f", "-"])?.is_success {
-            apply(shell, &rest)?;
+    /// Applies the Deployments whose pod templates stay the same. Returns whether any has changed.
+    fn apply_remaining(
+        &mut self,
+        shell: &mut Shell<'_>,
+        change: &Change<'_>,
+    ) -> Result<bool, Abort> {
+        let remaining: Names =
+            change.nodes().filter(|it| !self.applied.contains(*it)).cloned().collect();
+        let documents = change.manifests.text_of(&remaining);
+        if remaining.is_empty()
+            || shell.capture(&documents, &["kubectl", "diff", "-f", "-"])?.is_success
+        {
+            return Ok(false);
         }
+        apply(shell, &documents)?;
+        self.applied.extend(remaining);
+        Ok(true)
+    }
+
+    /// Records the result for later runs and for the controller.
+    fn finish(&self, shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
         change.nodes().try_for_each(|name| shell.run(&["note_image", name]))?;
         if change.edit.is_some() {
             shell.say("file_in_force", &[])?;

@@ -117,6 +117,7 @@ impl World {
             has_other_image: self.has_other_image(),
             listing: (file.flaw != Some(Flaw::Mistake)).then(|| file.listing()),
             ledger: self.ledger.clone(),
+            has_copy: !self.accepted.is_empty(),
             is_accepted: self.accepted.last() == Some(&file),
             was_applied: self.controller.report.as_ref() == Some(&applied),
             claimed: names(self.claims.iter().copied()),
