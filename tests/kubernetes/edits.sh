@@ -65,6 +65,7 @@ upgrade() {
     expect 'has the variable PORT'
     sed 's/timeout_ms: 300 /timeout_ms: 777 /' "$root/config/cluster.yaml" >config/cluster.yaml
     deploy_as_planned
+    [[ $output != *'somebody has edited'* ]] || fail 'the record of the release is misread'
     expect 'https://198.18.77.11:30601'
     is_secured
 }
@@ -94,7 +95,7 @@ add_a_learner_at_full_journals() {
     output=$(paxosd_in client1 why) || true
     say "after $count large writes: $output"
     expect 'add a third learner'
-    expect './deploy-paxos-k8s.sh --without learner2'
+    expect 'edit configmap paxos-config'
     add_nodes learner3
     paxosd certs tls --config config/cluster.yaml --node learner3
     kubectl create secret generic learner3-tls -n paxos \

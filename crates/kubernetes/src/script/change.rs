@@ -22,7 +22,7 @@ use crate::{CONFIG_MAP, IMAGE_ANNOTATION};
 /// The annotation of the `ConfigMap` that lists the nodes which the script has deployed.
 pub(super) const OWN_NODES_ANNOTATION: &str = "paxosd-nodes";
 
-/// The annotation of the `ConfigMap` with the file that the script has last deployed.
+/// The annotation of the `ConfigMap` with its own manifest, as the script has last deployed it.
 pub(super) const DEPLOYED_FILE_ANNOTATION: &str = "paxosd-file";
 
 /// The annotation of the `ConfigMap` in which the cleanup records the Deployments that it deletes.
@@ -261,7 +261,8 @@ impl<'o> Change<'o> {
             return Ok(());
         };
         let new = new.map_err(|errors| self.refuse_file(shell, FAILED, &errors))?;
-        let deployed = shell.capture("", &["packed_note_of", DEPLOYED_FILE_ANNOTATION])?.stdout;
+        let deployed = Objects::parse(&shell.read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION])?);
+        let deployed = deployed.unwrap_or_default().file().unwrap_or_default().to_owned();
         let is_same = |text: &str| text.trim_end() == running_text.trim_end();
         self.replaces_live_edit = !deployed.is_empty() && !is_same(&deployed) && !is_same(new_text);
         let edit = match parse_file(running_text, &self.env).map(|old| Edit::between(&old, &new)) {

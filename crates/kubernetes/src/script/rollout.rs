@@ -359,7 +359,8 @@ impl Rollout {
             self.store_accepted_copy(shell, change)?;
             let listed = join(config.nodes.iter().map(|node| &node.name), " ");
             shell.run(&["note", OWN_NODES_ANNOTATION, &listed])?;
-            shell.run_on(config.text(), &["note_packed", DEPLOYED_FILE_ANNOTATION])?;
+            let manifest = change.manifests.config_map.as_ref().map_or("", |it| &it.text);
+            shell.run_on(manifest, &["note_packed", DEPLOYED_FILE_ANNOTATION])?;
         }
         if change.manifests.config_map.is_some() {
             shell.run(&["note", "paxosd-earlier", ""])?;
