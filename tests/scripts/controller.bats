@@ -6,7 +6,7 @@ load played
 
 setup() { play_pods; }
 
-CHANGE='^kubectl (apply -f|annotate|delete|rollout|create|replace)|^docker .*(push|load)'
+CHANGE='^kubectl (apply -f|annotate|delete|rollout restart|create|replace)|^docker .*(push|load)'
 
 # field KIND.NAME FILTER: a field of an object that the script has written as JSON.
 field() { sed 1d "$STANDIN/stored/$1" | jq -j "$2"; }

@@ -66,7 +66,7 @@ updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied
 @test "no node restarts while the overlay keeps an acceptor stopped, unless it is left out" {
     deploy
     printf '  - target: {kind: Deployment, name: acceptor3}\n    patch: "%s"\n' \
-        '[{op: replace, path: /spec/replicas, value: 0}]' >>k8s/overlays/minikube/kustomization.yaml
+        '- {op: replace, path: /spec/replicas, value: 0}' >>k8s/overlays/minikube/kustomization.yaml
     rm "$STANDIN/unchanged"
     run deploy
     [[ $status -eq 1 && $output == *'keeps acceptor3 scaled to 0'* ]]
