@@ -103,6 +103,16 @@ correct_mistakes() {
     kubectl delete pvc -l app.kubernetes.io/instance=typo
 }
 
+# The colon of a digest does not separate the repository from the tag.
+refuse_a_forgotten_digest() {
+    local tag
+    tag=latest@sha256:$(printf %064d 0)
+    helm install pinned k8s/chart --set "image.tag=$tag,image.pullPolicy=Never" --no-hooks
+    refused "drops image.tag=$tag:" helm upgrade pinned k8s/chart --dry-run=server --set machines=3
+    uninstall pinned
+    kubectl delete pvc -l app.kubernetes.io/instance=pinned
+}
+
 # A rollback from three machines to one takes the quorum. The advice of `why` brings it back.
 roll_back_too_far() {
     upgrade trial --set machines=3 --wait
@@ -281,6 +291,7 @@ check_the_writes() {
 
 start_kubernetes
 correct_mistakes
+refuse_a_forgotten_digest
 try_a_plain_cluster
 scheme=http upgrade_the_released_chart
 install_with_secrets
