@@ -77,6 +77,8 @@ fn assert_has_the_released_fields(site: &Site) {
     let members_at = |proposer: &str| -> Value {
         serde_json::from_str(&site.ok(&format!("get {proposer} /members"))).unwrap()
     };
+    // A proposer has no disk. After its restart, it responds with 503 until it has found the epoch.
+    site.wait_for("get proposer1 /members", "\"acceptors\"");
     site.wait("both know the same epoch", || {
         members_at("proposer1")["epoch"] == members_at("proposer2")["epoch"]
     });
