@@ -178,7 +178,7 @@ impl Process {
 
     /// Annotates the pods, so that their kubelets refresh the file and the report at once.
     async fn refresh_mounts(&self, round: &Round, state: State) {
-        let mark = format!("{} {}", self.file_version, state.as_str());
+        let mark = format!("{} {}", self.file_version, state.word());
         let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: mark}}});
         for pod in round.objects.of_kind("Pod") {
             let is_node = !text_at(pod, "/metadata/labels/role").is_empty();

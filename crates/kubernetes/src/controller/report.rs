@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_core::rollout::Confirmed;
 use paxosd_core::types::Instant;
+pub(super) use paxosd_survey::ControllerState as State;
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
@@ -20,40 +21,6 @@ const HEARTBEAT_INTERVAL_S: u64 = 30;
 
 /// The maximum length of a reason, in characters. A broken file can have a mistake in every line.
 const REASON_CHARS_MAX: usize = 4000;
-
-/// The state of an edit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
-    /// The cluster runs with the file.
-    Applied,
-    /// The controller and the cluster are working on the edit.
-    InProgress,
-    /// A person probably has to act.
-    Waiting,
-    /// The controller does not follow this file.
-    Rejected,
-}
-
-impl State {
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Applied => "applied",
-            Self::InProgress => "in progress",
-            Self::Waiting => "waiting",
-            Self::Rejected => "rejected",
-        }
-    }
-
-    /// Returns the type and the reason of the Event for this state.
-    const fn event_fields(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Applied => ("Normal", "Applied"),
-            Self::InProgress => ("Normal", "InProgress"),
-            Self::Waiting => ("Warning", "Waiting"),
-            Self::Rejected => ("Warning", "Rejected"),
-        }
-    }
-}
 
 /// The state of one version of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,10 +58,9 @@ impl Report {
     }
 
     pub(super) fn parse(config_map: &Value) -> Option<Self> {
-        let states = [State::Applied, State::InProgress, State::Waiting, State::Rejected];
         let text = |pointer| text_at(config_map, pointer);
         Some(Self {
-            state: states.into_iter().find(|state| state.as_str() == text("/data/state"))?,
+            state: State::ALL.into_iter().find(|state| state.word() == text("/data/state"))?,
             reason: text("/data/reason").to_owned(),
             file: text("/data/file").to_owned(),
             since: text("/data/since").to_owned(),
@@ -129,7 +95,7 @@ impl Report {
         }
         api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await?;
         if same_reason.is_none() {
-            info!(state = self.state.as_str(), "{}", self.reason);
+            info!(state = self.state.word(), "{}", self.reason);
             // What an edit in progress waits for changes every few seconds.
             let is_news = has_acted || same_state.is_none() || self.state != State::InProgress;
             if is_news && let Err(error) = api.write(Kind::EVENT, &self.to_event(round)).await {
@@ -145,7 +111,7 @@ impl Report {
             "kind": "ConfigMap",
             "metadata": {"name": CONTROLLER},
             "data": {
-                "state": self.state.as_str(),
+                "state": self.state.word(),
                 "reason": self.reason,
                 "file": self.file,
                 "since": self.since,
@@ -164,7 +130,7 @@ impl Report {
     /// Returns the Event that `kubectl describe configmap paxos-config` shows.
     fn to_event(&self, round: &Round) -> Value {
         let edited = round.objects.get("ConfigMap", CONFIG_MAP).unwrap_or(&Value::Null);
-        let (event_type, reason) = self.state.event_fields();
+        let (event_type, reason) = event_fields(self.state);
         json!({
             "apiVersion": "v1",
             "kind": "Event",
@@ -184,6 +150,16 @@ impl Report {
             "lastTimestamp": self.since,
             "count": 1,
         })
+    }
+}
+
+/// Returns the type and the reason of the Event for `state`.
+const fn event_fields(state: State) -> (&'static str, &'static str) {
+    match state {
+        State::Applied => ("Normal", "Applied"),
+        State::InProgress => ("Normal", "InProgress"),
+        State::Waiting => ("Warning", "Waiting"),
+        State::Rejected => ("Warning", "Rejected"),
     }
 }
 
