@@ -91,7 +91,7 @@ impl Objects {
 
     /// Returns the pod of the Deployment `name`.
     pub(crate) fn pod(&self, name: &str) -> Option<Pod<'_>> {
-        self.pods().find(|pod| pod.name == name)
+        self.get("Deployment", name).map(Pod::of)
     }
 
     /// Parses the configuration in the `ConfigMap` with the variables of `pod`. Returns `None` if
@@ -109,7 +109,7 @@ impl Objects {
     }
 
     pub(crate) fn has_secret(&self, secret: &str) -> bool {
-        self.of_kind("Secret").any(|object| name_of(object) == secret)
+        self.get("Secret", secret).is_some()
     }
 
     /// Returns the names of the nodes of `role` that have a `PersistentVolumeClaim`.

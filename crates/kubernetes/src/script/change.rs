@@ -13,7 +13,7 @@ use super::shell::{Abort, FAILED, REFUSED, Shell, parse_objects};
 use crate::accepted::{Accepted, parse_file};
 use crate::edit::{Edit, NodeChange};
 use crate::effects::{Effect, PodEffect, effects_between};
-use crate::json::{annotation, name_of, text_at};
+use crate::json::{annotation, text_at};
 use crate::objects::Objects;
 use crate::observer::{Placement, Responses};
 use crate::workload::Workload;
@@ -335,8 +335,8 @@ impl<'o> Change<'o> {
         let own = self.own_nodes();
         // Earlier releases marked only the Deployments.
         let is_marked = |name: &str| {
-            let mut deployments = self.running.of_kind("Deployment");
-            deployments.any(|it| name_of(it) == name && annotation(it, IMAGE_ANNOTATION).is_some())
+            let deployment = self.running.get("Deployment", name);
+            deployment.is_some_and(|it| annotation(it, IMAGE_ANNOTATION).is_some())
         };
         let is_of_earlier_release = own.is_empty() && Accepted::of(&self.running).ledger.is_none();
         let is_own = |name: &str| own.contains(&name) || is_of_earlier_release && is_marked(name);
