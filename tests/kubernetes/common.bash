@@ -153,6 +153,15 @@ every_command_ran() {
     done
 }
 
+# has_writes NAME...: these learners have each confirmed write.
+has_writes() {
+    local name port
+    for name in "$@"; do
+        port=$(kubectl get service "$name" -n paxos -o 'jsonpath={.spec.ports[0].port}')
+        soon 'lost: nothing' has_all_writes "$(address_of "$name" -n paxos):$port" /keys
+    done
+}
+
 ip link set lo up
 trap clean_up EXIT
 cd -- "$copy" || exit

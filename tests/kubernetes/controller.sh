@@ -68,13 +68,9 @@ has_nodes() {
 
 # end_load NAME...: no write has failed, and these learners have all of them.
 end_load() {
-    local name port
     stop_writer
     [[ ! -s failed ]] || fail "writes have failed: $(sort failed | uniq -c)"
-    for name in "$@"; do
-        port=$(kubectl get service "$name" -n paxos -o 'jsonpath={.spec.ports[0].port}')
-        soon 'lost: nothing' has_all_writes "$(address_of "$name" -n paxos):$port" /keys
-    done
+    has_writes "$@"
 }
 
 upgrade_from_the_release() {

@@ -33,15 +33,6 @@ is_secured() {
     ! token='' call "$service" /keys 2>/dev/null || fail 'it answers without a token'
 }
 
-# has_writes NAME...: these learners have each confirmed write.
-has_writes() {
-    local name port
-    for name in "$@"; do
-        port=$(kubectl get service "$name" -n paxos -o 'jsonpath={.spec.ports[0].port}')
-        soon 'lost: nothing' has_all_writes "$(address_of "$name" -n paxos):$port" /keys
-    done
-}
-
 deploy_the_release() {
     mkdir -p released/dist
     git -C "$root" archive "$release" '*.sh' k8s config .dockerignore | tar -x -C released

@@ -191,7 +191,7 @@ impl Planner {
         if is_repair || planted(Bug::RestartWithoutLeader) {
             cluster.wait_for_away(&unready)
         } else {
-            // A pod that has not returned explains a missing leader better than the other way.
+            // A restarted pod that is not ready may be why there is no leader, so report that pod.
             let is_restarting = |name: &&String| !cluster.needs_restart(name);
             let restarting = unready.iter().filter(is_restarting).cloned().collect();
             cluster.wait_for_away(&restarting).or(Some(Wait::NoLeader))
@@ -321,12 +321,7 @@ mod tests {
 
     #[test]
     fn without_a_leader_the_controller_restarts_only_an_acceptor_that_no_proposer_reaches() {
-        let mut desired = Desired {
-            operator: Operator::Controller,
-            file_change: FileChange::Topology,
-            nodes: BTreeMap::new(),
-            leaving: Names::new(),
-        };
+        let mut desired = desired_without_nodes();
         let mut observed = Observed { is_file_written: true, ..Observed::default() };
         for (name, role, unlinked) in [
             ("acceptor1", Role::Acceptor, &[][..]),
@@ -352,12 +347,7 @@ mod tests {
 
     #[test]
     fn the_leader_does_not_restart_while_a_hand_made_successor_lacks_a_link() {
-        let mut desired = Desired {
-            operator: Operator::Controller,
-            file_change: FileChange::Topology,
-            nodes: BTreeMap::new(),
-            leaving: Names::new(),
-        };
+        let mut desired = desired_without_nodes();
         let mut observed = Observed { is_file_written: true, ..Observed::default() };
         for name in ["leader", "successor", "acceptor"] {
             let role = if name == "acceptor" { Role::Acceptor } else { Role::Proposer };
@@ -383,5 +373,14 @@ mod tests {
         let step = Planner::new(SETTLE_TIME).plan(Instant::from_nanos(0), &desired, &observed);
 
         assert_eq!(step, Step::Wait(Wait::Unreached(["successor".to_owned()].into())));
+    }
+
+    fn desired_without_nodes() -> Desired {
+        Desired {
+            operator: Operator::Controller,
+            file_change: FileChange::Topology,
+            nodes: BTreeMap::new(),
+            leaving: Names::new(),
+        }
     }
 }
