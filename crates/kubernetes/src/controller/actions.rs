@@ -169,8 +169,9 @@ impl Actions<'_> {
         self.api.write(Kind::DEPLOYMENT, &deployment).await.map(drop)
     }
 
-    /// Deletes the Deployment before what leads to it. If the line is restored halfway, the node
-    /// then either still has all its objects, or is reported as deleted.
+    /// Deletes the Deployment of the node `name` first, and then its Ingress paths and its Service.
+    /// If somebody restores the node's line meanwhile, the node either still has all its objects,
+    /// or is reported as deleted.
     async fn stop(&self, name: &str) -> Result<(), ApiError> {
         let objects = &self.round.objects;
         if let Some(deployment) = objects.get("Deployment", name) {
