@@ -12,6 +12,7 @@
 //! - [`backup`]: backups and archives, and how a new cluster starts from them.
 //! - [`gossip`]: which nodes exist, and which one seems to lead. Safety never depends on gossip.
 //! - `rollout`: when a pod on Kubernetes may start, restart or stop.
+//! - `takeover`: how the members of a stopped etcd become a cluster of paxosd.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod backup;
@@ -21,5 +22,7 @@ pub mod paxos;
 pub mod reads;
 #[doc(hidden)]
 pub mod rollout;
+#[doc(hidden)]
+pub mod takeover;
 pub mod types;
 pub mod watch;

@@ -830,4 +830,36 @@ bugs! {
     ActWhileScaledDown,
     /// An operator takes the Lease while another operator holds and renews it.
     TakeHeldLease,
+    /// A member starts its nodes although etcd has run beside its data.
+    StartBesideEtcd,
+    /// A member finishes a takeover with its stored decision, without reading etcd's log again.
+    TrustStoredDecision,
+    /// A takeover chooses the longest log, whatever the term of its last entry.
+    ChooseLongestLog,
+    /// A takeover accepts the log of a member of another etcd cluster.
+    ChooseOtherCluster,
+    /// A takeover goes on while a member is silent or still runs etcd.
+    TakeOverWithoutAll,
+    /// A takeover goes on although the chosen log ends in an unfinished change of the members.
+    IgnoreOpenMemberChange,
+    /// A takeover counts etcd's non-voting members towards the majority.
+    CountEtcdLearners,
+    /// A takeover goes on although no majority of the members has a log.
+    TakeOverFromMinority,
+    /// After a takeover, the term begins above that of the chosen member, but not of all members.
+    TermOfSourceOnly,
+    /// A takeover keeps an import although etcd has appended to that log since.
+    KeepOutdatedImport,
+    /// A takeover goes on although a database has a higher revision than the import.
+    IgnoreHigherRevision,
+    /// A takeover fences etcd before the import has succeeded.
+    FenceBeforeImport,
+    /// A takeover is decided while etcd can still start on a member.
+    DecideBeforeFences,
+    /// A member finishes a takeover although its log has changed since the decision.
+    FinishWithChangedLog,
+    /// The chosen member keeps its decision although another log has changed since.
+    KeepOutdatedDecision,
+    /// The chosen member starts its nodes before the other members know its decision.
+    SourceFinishesFirst,
 }

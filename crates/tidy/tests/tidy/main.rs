@@ -21,13 +21,14 @@ const FLOORS: Floors = &[
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
     ("rollout", &["types"]),
+    ("takeover", &["types"]),
 ];
 
 /// The crates that may name only some floors of the core.
 const CORE_USERS: Floors = &[
     ("config", &["types", "kv"]),
     ("storage", &["types", "kv", "paxos", "backup"]),
-    ("etcd", &["types", "kv", "watch", "paxos", "backup"]),
+    ("etcd", &["types", "kv", "watch", "paxos", "backup", "takeover"]),
     ("http", &["types", "kv", "paxos", "gossip"]),
     ("survey", &["types", "kv"]),
     ("kubernetes", &["types", "rollout"]),
