@@ -134,19 +134,28 @@ impl Adoption {
     /// When the keys do not fit into the configured size.
     pub fn finish(self, named: NamedQuota) -> Result<Store, AdoptionError> {
         let versions = self.versions.finish().ok_or(AdoptionError::Twice)?;
-        let mut store = Store { versions, leases: self.leases, ..Store::default() };
-        let bytes = store.bytes();
-        let enough_bytes = default_quota_for(bytes);
-        store.set_quota(named.over(Quota { max_bytes: enough_bytes, ..Quota::NEW }));
-        if store.usage().is_full() {
-            return Err(AdoptionError::NoSpace { bytes, enough_bytes });
-        }
-        store.trim_history();
-        Ok(store)
+        Store { versions, leases: self.leases, ..Store::default() }.with_imported_quota(named)
     }
 }
 
 impl Store {
+    /// Gives an imported store its quota, as [`Adoption::finish`] does, and compacts the history
+    /// that does not fit. Call this only on a store that no learner has seen.
+    ///
+    /// # Errors
+    /// When the keys do not fit into the configured size.
+    #[doc(hidden)]
+    pub fn with_imported_quota(mut self, named: NamedQuota) -> Result<Self, AdoptionError> {
+        let bytes = self.bytes();
+        let enough_bytes = default_quota_for(bytes);
+        self.set_quota(named.over(Quota { max_bytes: enough_bytes, ..Quota::NEW }));
+        if self.usage().is_full() {
+            return Err(AdoptionError::NoSpace { bytes, enough_bytes });
+        }
+        self.trim_history();
+        Ok(self)
+    }
+
     /// Returns every stored version of every key. First comes the version that each key had before
     /// the compacted revision, and then all later changes in order.
     #[doc(hidden)]
