@@ -14,6 +14,7 @@
 //!   stream into messages.
 //! - [`Snapshot`] writes a file that etcd can restore, and [`Saved`] reads one. `bolt` implements
 //!   their file format, bbolt.
+//! - `stopped` reads the directory of a stopped etcd, and replays its write-ahead log.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -31,6 +32,8 @@ mod requests;
 mod responses;
 mod schema;
 mod snapshot;
+#[doc(hidden)]
+pub mod stopped;
 #[doc(hidden)]
 pub mod wal;
 mod weight;

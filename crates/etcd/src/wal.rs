@@ -4,16 +4,12 @@
 //! A freshly restored log has a fixed sequence of records. etcd appends to the log as soon as it
 //! takes part in an election, so a log with any other sequence has been used since the restore.
 
-use bytes::{Buf as _, Bytes};
-use prost::Message;
+use bytes::Bytes;
+use prost::Message as _;
 use serde::Deserialize;
 
-// The kinds of records.
-const RECORD_KIND_METADATA: u64 = 1;
-const RECORD_KIND_ENTRY: u64 = 2;
-const RECORD_KIND_STATE: u64 = 3;
-const RECORD_KIND_CHECKSUM: u64 = 4;
-const RECORD_KIND_SNAPSHOT: u64 = 5;
+use crate::stopped::raft::{ConfChange, Entry, HardState, Metadata};
+use crate::stopped::records::{RecordKind, Records};
 
 /// A member of the cluster, as it was specified to `etcdutl snapshot restore`.
 #[derive(Debug, Deserialize)]
@@ -28,62 +24,39 @@ pub struct RestoredMember {
     pub is_own: bool,
 }
 
-/// One record of etcd's write-ahead log.
-#[derive(Message)]
-struct Record {
-    /// One of the `RECORD_KIND_*` constants.
-    #[prost(uint64, tag = "1")]
-    kind: u64,
-    /// The encoded protobuf message that the record holds.
-    #[prost(bytes = "bytes", tag = "3")]
-    data: Bytes,
-}
-
-/// The two fields that are needed from the protobuf messages inside the log's records.
-///
-/// In a metadata record, `number` is the member id. In a state record, it is the Raft term. In an
-/// entry record, `content` is a change of members, whose own `content` is the member in JSON.
-#[derive(Message)]
-struct RecordPayload {
-    #[prost(uint64, tag = "1")]
-    number: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    content: Bytes,
-}
-
 /// Returns the members in `log`. `None` unless the log is exactly as a restore leaves it.
+#[expect(clippy::needless_pass_by_value, reason = "callers of released versions pass the bytes")]
 pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
-    let records = records_in(log)?;
+    let records = records_in(&log)?;
     let [
-        (RECORD_KIND_CHECKSUM, _),
-        (RECORD_KIND_METADATA, own),
-        (RECORD_KIND_SNAPSHOT, _),
+        (RecordKind::Metadata, metadata),
+        (RecordKind::Snapshot, _),
         entries @ ..,
-        (RECORD_KIND_STATE, state),
-        (RECORD_KIND_SNAPSHOT, _),
+        (RecordKind::State, state),
+        (RecordKind::Snapshot, _),
     ] = &records[..]
     else {
         return None;
     };
-    let inner = |data: &Bytes| RecordPayload::decode(data.clone()).ok();
-    let member = |(kind, entry): &(u64, Bytes)| {
-        let change = inner(&inner(entry).filter(|_| *kind == RECORD_KIND_ENTRY)?.content)?;
-        let member: RestoredMember = serde_json::from_slice(&change.content).ok()?;
-        Some(RestoredMember { is_own: member.id == inner(own)?.number, ..member })
+    let own_id = Metadata::decode(&**metadata).ok()?.member_id;
+    let member = |(kind, entry): &(RecordKind, Bytes)| {
+        let entry = Entry::decode(&**entry).ok().filter(|_| *kind == RecordKind::Entry)?;
+        let change = ConfChange::decode(entry.data).ok()?;
+        let member: RestoredMember = serde_json::from_slice(&change.context).ok()?;
+        Some(RestoredMember { is_own: member.id == own_id, ..member })
     };
     let members: Vec<_> = entries.iter().map(member).collect::<Option<_>>()?;
-    (inner(state)?.number == 1 && members.iter().any(|it| it.is_own)).then_some(members)
+    let is_first_term = HardState::decode(&**state).ok()?.term == 1;
+    (is_first_term && members.iter().any(|it| it.is_own)).then_some(members)
 }
 
-/// Splits the log into pairs of record kind and data. Each record is preceded by its length, and
-/// padded to eight bytes. Only zeros may follow the last record.
-fn records_in(mut log: Bytes) -> Option<Vec<(u64, Bytes)>> {
+/// Splits the log into pairs of record kind and data. Only zeros may follow the last record.
+fn records_in(log: &[u8]) -> Option<Vec<(RecordKind, Bytes)>> {
+    let mut reader = Records::open(log, None).ok()?;
     let mut records = Vec::new();
-    while let Ok(head @ 1..) = log.try_get_u64_le() {
-        let length = usize::try_from(head & (u64::MAX >> 8)).ok()?;
-        let Record { kind, data } = Record::decode(log.get(..length)?).ok()?;
-        log.advance(length.next_multiple_of(8).min(log.len()));
-        records.push((kind, data));
+    while let Some(record) = reader.next_record().ok()? {
+        records.push(record);
     }
-    log.iter().all(|byte| *byte == 0).then_some(records)
+    let rest = log.get(usize::try_from(reader.offset()).ok()?..)?;
+    rest.iter().all(|byte| *byte == 0).then_some(records)
 }

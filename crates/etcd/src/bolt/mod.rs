@@ -98,6 +98,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_bucket_can_be_read_from_any_key_and_knows_its_last_key() {
+        for count in [0, 1, 50, 20_000] {
+            let pairs = pairs(count);
+            let mut reader = Reader::open(Cursor::new(written(&pairs))).unwrap();
+            assert_eq!(reader.last_key("large").unwrap(), pairs.last().map(|it| it.0.clone()));
+            assert_eq!(reader.bucket_after("large", b"").unwrap().count(), pairs.len());
+            for (number, (key, _)) in pairs.iter().enumerate().rev().step_by(37) {
+                let found = reader.bucket_after("large", key).unwrap().take(60).map(Result::unwrap);
+                assert!(found.eq(pairs[number + 1..].iter().take(60).cloned()), "{number}");
+            }
+        }
+    }
+
     /// Checks that the page `id` and all pages below it are as bbolt expects them. Returns the
     /// depth of the subtree and its first key. Adds the ids of the pages to `used`.
     fn check_tree<'a>(file: &'a [u8], id: usize, used: &mut Vec<usize>) -> (usize, &'a [u8]) {

@@ -17,6 +17,10 @@ const TREE_DEPTH_MAX: usize = 64;
 /// The size limit of a page with its overflow pages. etcd's own limit for values is far lower.
 const PAGE_BYTES_MAX: usize = 1 << 30;
 
+/// The most memory that is allocated for a page before it is read. A damaged page may claim to be
+/// far longer than the file.
+const PREALLOCATED_BYTES_MAX: usize = 4 << 20;
+
 /// Why a database cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BoltError {
@@ -44,6 +48,8 @@ pub struct Reader<R> {
     root_page_id: u64,
     /// How many pages are in use.
     page_count: u64,
+    /// The id of the transaction that has written the meta page in use.
+    txid: u64,
 }
 
 /// The fields of a meta page.
@@ -68,9 +74,14 @@ impl<R: Read + Seek> Reader<R> {
         let page_bytes = first.as_ref().map_or(PAGE_BYTES, |meta| meta.page_bytes);
         let second = read_meta_page_at(&mut file, page_bytes)?;
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
-        let MetaPage { page_bytes, root_page_id, page_count, .. } =
+        let MetaPage { page_bytes, root_page_id, page_count, txid } =
             newest.ok_or(BoltError::Foreign)?;
-        Ok(Self { file, page_bytes, root_page_id, page_count })
+        Ok(Self { file, page_bytes, root_page_id, page_count, txid })
+    }
+
+    /// Returns the id of the last transaction that was committed when the file was opened.
+    pub(crate) const fn txid(&self) -> u64 {
+        self.txid
     }
 
     /// Returns the minimum length of the file, in bytes, according to its meta page.
@@ -104,6 +115,22 @@ impl<R: Read + Seek> Reader<R> {
             }
         }
         Ok(Pairs { database: self, visited_page_ids: BTreeSet::new(), path_from_root: Vec::new() })
+    }
+
+    /// Like [`Self::bucket`], but begins with the first key above `after`.
+    pub(crate) fn bucket_after(
+        &mut self,
+        name: &str,
+        after: &[u8],
+    ) -> Result<Pairs<'_, R>, BoltError> {
+        let mut pairs = self.bucket(name)?;
+        pairs.skip_while_key(|key| key <= after)?;
+        Ok(pairs)
+    }
+
+    /// Returns the highest key of a bucket. Reads only one page on each level of the tree.
+    pub(crate) fn last_key(&mut self, name: &str) -> Result<Option<Bytes>, BoltError> {
+        self.bucket(name)?.skip_while_key(|_| true)
     }
 
     /// Opens a bucket from its entry in the tree that lists the buckets. A root page id of 0 in
@@ -147,7 +174,7 @@ impl<R: Read + Seek> Reader<R> {
 /// Reads `length` bytes at the offset `at`, or fewer if the file ends earlier.
 fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(at))?;
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(length.min(PREALLOCATED_BYTES_MAX));
     file.take(u64::try_from(length).unwrap_or(u64::MAX)).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
@@ -251,7 +278,6 @@ impl<R: Read + Seek> Pairs<'_, R> {
     /// Returns the next leaf element of the tree, or `None` at its end.
     fn next_leaf_element(&mut self) -> Result<Option<RawElement>, BoltError> {
         loop {
-            let levels = self.path_from_root.len();
             let Some((page, next)) = self.path_from_root.last_mut() else { return Ok(None) };
             let Some((is_branch, element)) = page.element(*next)? else {
                 self.path_from_root.pop();
@@ -262,14 +288,44 @@ impl<R: Read + Seek> Pairs<'_, R> {
                 return Ok(Some(element));
             }
             let at = page.file_offset;
-            let (_, _, mut child) = element;
-            let child = child.get_u64_le();
-            if levels == TREE_DEPTH_MAX || !self.visited_page_ids.insert(child) {
-                return Err(BoltError::Damaged { at });
-            }
-            let child = self.database.read_page(child)?;
-            self.path_from_root.push((child, 0));
+            self.enter_child(at, element)?;
         }
+    }
+
+    /// Moves a new iterator past the first keys, for which `is_skipped` holds, without reading the
+    /// leaves that have only such keys. Returns the last key that was skipped.
+    fn skip_while_key(
+        &mut self,
+        is_skipped: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<Bytes>, BoltError> {
+        while let Some((page, next)) = self.path_from_root.last_mut() {
+            let mut last = None;
+            while let Some(found) = page.element(*next)?.filter(|(_, (_, key, _))| is_skipped(key))
+            {
+                last = Some(found);
+                *next += 1;
+            }
+            let at = page.file_offset;
+            match last {
+                Some((true, element)) => self.enter_child(at, element)?,
+                Some((false, (_, key, _))) => return Ok(Some(key)),
+                None => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Continues with the page that `element` names. The element belongs to the branch page at the
+    /// offset `at`.
+    fn enter_child(&mut self, at: u64, element: RawElement) -> Result<(), BoltError> {
+        let (_, _, mut child) = element;
+        let child = child.get_u64_le();
+        if self.path_from_root.len() == TREE_DEPTH_MAX || !self.visited_page_ids.insert(child) {
+            return Err(BoltError::Damaged { at });
+        }
+        let child = self.database.read_page(child)?;
+        self.path_from_root.push((child, 0));
+        Ok(())
     }
 }
 

@@ -13,13 +13,15 @@ mod write;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use paxosd_core::types::Revision;
 
+pub(crate) use self::read::read_compacted_revision;
 pub use self::read::{Saved, SavedError};
+pub(crate) use self::users::{AUTH_BUCKET, ROLES_BUCKET, StoredUsers, USERS_BUCKET};
 pub use self::write::Snapshot;
 
 /// The name of the bucket with all versions of the keys.
-const KEYS_BUCKET: &str = "key";
-const LEASES_BUCKET: &str = "lease";
-const META_BUCKET: &str = "meta";
+pub(crate) const KEYS_BUCKET: &str = "key";
+pub(crate) const LEASES_BUCKET: &str = "lease";
+pub(crate) const META_BUCKET: &str = "meta";
 
 /// The names of the entries in `META_BUCKET` that hold the revision of the last compaction.
 const COMPACTED_REVISION_META_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::other::{FILE_SIGNATURE_BYTES, error_for_other_file_type};
 use super::{
     CHECKSUM_BYTES, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET,
-    TOMBSTONE_SUFFIX, revision_key,
+    StoredUsers, TOMBSTONE_SUFFIX, revision_key,
 };
 use crate::bolt::{BoltError, Reader};
 use crate::messages::{KeyValue, StoredLease};
@@ -76,15 +76,25 @@ impl From<io::Error> for SavedError {
     }
 }
 
-/// Reads the keys and leases in a snapshot file of etcd. Keeps the names of the keys in memory, but
-/// reads their values from the file on demand.
+/// What a stored version of a key is needed for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// It is the current version of its key.
+    Current,
+    /// It is an earlier version or a deletion that can still be read or watched.
+    History,
+    /// It is compacted. etcd compacts in the background, so the file may still have such versions.
+    Nothing,
+}
+
+/// Reads the keys and leases in a snapshot file of etcd. Reads the keys and their values from the
+/// file on demand.
 #[derive(Debug)]
 pub struct Saved<R> {
     /// The bbolt database in the snapshot file.
     database: Reader<R>,
-    /// For each existing key, the database key (revision and sequence number) of its newest
-    /// version.
-    newest_revision_keys: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// What each pair in the bucket of keys is needed for, in the order of the bucket.
+    needs: Vec<Need>,
     /// The newest revision.
     revision: u64,
     /// The first revision that can be read.
@@ -106,36 +116,12 @@ impl<R: Read + Seek> Saved<R> {
         if !database.has_bucket(KEYS_BUCKET)? {
             return Err(SavedError::OtherProgram);
         }
-        let mut newest = BTreeMap::new();
-        let mut revision = 0;
-        let mut last = Bytes::new();
-        for pair in database.bucket(KEYS_BUCKET)? {
-            let (stored_key, value) = pair?;
-            if stored_key <= last {
-                return Err(SavedError::Disordered);
-            }
-            last = stored_key.clone();
-            let key = KeyValue::decode(value)?.key.to_vec();
-            revision = stored_key.clone().try_get_u64().unwrap_or(revision);
-            // Ignore a version with an empty key, which etcd's restore with `--bump-revision`
-            // leaves behind.
-            if is_deletion(&stored_key) || key.is_empty() {
-                newest.remove(&key);
-            } else {
-                newest.insert(key, stored_key.to_vec());
-            }
-        }
+        let compacted = read_compacted_revision(&mut database)?;
+        let (needs, last_revision) = classify_versions(&mut database, compacted)?;
         // The store's revision can be higher than that of any version: a compaction removes the
         // newest version if it was a deletion, and a restore can raise the revision without a
         // change.
-        let mut compacted = 0;
-        for pair in database.bucket(META_BUCKET)? {
-            let (name, mut stored_key) = pair?;
-            if COMPACTED_REVISION_META_KEYS.iter().any(|known| name == known.as_bytes()) {
-                compacted = compacted.max(stored_key.try_get_u64().unwrap_or(0));
-            }
-        }
-        let revision = revision.max(compacted);
+        let revision = last_revision.max(compacted);
         let mut leases = BTreeMap::new();
         for pair in database.bucket(LEASES_BUCKET)? {
             let lease = StoredLease::decode(pair?.1)?;
@@ -143,7 +129,7 @@ impl<R: Read + Seek> Saved<R> {
         }
         Ok(Self {
             database,
-            newest_revision_keys: newest,
+            needs,
             revision,
             compacted_revision: compacted,
             lease_ttls: leases,
@@ -181,37 +167,13 @@ impl<R: Read + Seek> Saved<R> {
     pub fn history(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
-        // etcd compacts in the background, so the file may still have earlier versions.
-        let first = revision_key(Revision::new(self.compacted_revision), 0);
-        let mut oldest = BTreeMap::new();
-        for pair in self.database.bucket(KEYS_BUCKET)? {
-            let (stored_key, value) = pair?;
-            if stored_key >= first {
-                break;
-            }
-            oldest.insert(KeyValue::decode(value)?.key.to_vec(), stored_key.to_vec());
-        }
-        let newest = &self.newest_revision_keys;
-        let read = move |(mut stored_key, value): (Bytes, Bytes)| {
-            let mut version = KeyValue::decode(value)?;
-            let is_in = |all: &BTreeMap<Vec<u8>, Vec<u8>>| {
-                all.get(&version.key[..]).is_some_and(|known| stored_key == known)
-            };
-            let is_kept = stored_key >= first || is_in(&oldest) && !is_deletion(&stored_key);
-            let is_current = is_in(newest);
-            if is_deletion(&stored_key) {
-                version.mod_revision = stored_key.get_i64();
-            }
-            Ok((is_kept && !version.key.is_empty()).then_some((version, is_current)))
-        };
-        let pairs = self.database.bucket(KEYS_BUCKET)?;
-        Ok(pairs.filter_map(move |pair| pair.map_err(SavedError::from).and_then(&read).transpose()))
+        self.versions(|need| need != Need::Nothing)
     }
 
     /// Reads the users and roles.
     #[doc(hidden)]
     pub fn users(&mut self) -> Result<Table, SavedError> {
-        super::users::read_user_table(&mut self.database)
+        StoredUsers::read(&mut self.database).map(StoredUsers::into_table)
     }
 
     /// Iterates over the current version of each key, in the order in which they were written.
@@ -221,17 +183,77 @@ impl<R: Read + Seek> Saved<R> {
     pub fn keys(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<KeyValue, SavedError>>, SavedError> {
-        let newest = &self.newest_revision_keys;
-        Ok(self.database.bucket(KEYS_BUCKET)?.filter_map(|pair| {
-            let read = pair.map_err(SavedError::from).and_then(|(stored_key, value)| {
-                let key = KeyValue::decode(value)?;
-                let is_newest =
-                    newest.get(&key.key[..]).is_some_and(|newest_key| stored_key == newest_key);
-                Ok(is_newest.then_some(key))
-            });
-            read.transpose()
+        let versions = self.versions(|need| need == Need::Current)?;
+        Ok(versions.map(|version| version.map(|(key, _)| key)))
+    }
+
+    /// Iterates over the versions whose need passes `is_wanted`. The flag of each item says whether
+    /// it is the current version of its key.
+    fn versions(
+        &mut self,
+        is_wanted: fn(Need) -> bool,
+    ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
+        let pairs = self.database.bucket(KEYS_BUCKET)?.zip(&self.needs);
+        let wanted = pairs.filter(move |(pair, need)| pair.is_err() || is_wanted(**need));
+        Ok(wanted.map(|(pair, need)| {
+            let (mut stored_key, value) = pair?;
+            let mut version = KeyValue::decode(value)?;
+            if is_deletion(&stored_key) {
+                version.mod_revision = stored_key.get_i64();
+            }
+            Ok((version, *need == Need::Current))
         }))
     }
+}
+
+/// Returns the revision of the last compaction, even if etcd has not finished that compaction.
+pub(crate) fn read_compacted_revision(
+    database: &mut Reader<impl Read + Seek>,
+) -> Result<u64, BoltError> {
+    let mut compacted = 0;
+    for pair in database.bucket(META_BUCKET)? {
+        let (name, mut stored_key) = pair?;
+        if COMPACTED_REVISION_META_KEYS.iter().any(|known| name == known.as_bytes()) {
+            compacted = compacted.max(stored_key.try_get_u64().unwrap_or(0));
+        }
+    }
+    Ok(compacted)
+}
+
+/// Reads the bucket of keys. Returns what each version is needed for, and the last revision.
+fn classify_versions(
+    database: &mut Reader<impl Read + Seek>,
+    compacted: u64,
+) -> Result<(Vec<Need>, u64), SavedError> {
+    let first_readable = revision_key(Revision::new(compacted), 0);
+    let mut needs = Vec::new();
+    // For each existing key, the position of its newest version in `needs`.
+    let mut newest = BTreeMap::new();
+    let mut revision = 0;
+    let mut last = Bytes::new();
+    for pair in database.bucket(KEYS_BUCKET)? {
+        let (stored_key, value) = pair?;
+        if stored_key <= last {
+            return Err(SavedError::Disordered);
+        }
+        let key = KeyValue::decode(value)?.key;
+        revision = stored_key.clone().try_get_u64().unwrap_or(revision);
+        let past = if stored_key >= first_readable { Need::History } else { Need::Nothing };
+        let (need, replaced) = if key.is_empty() {
+            // etcd's restore with `--bump-revision` leaves a version with an empty key behind.
+            (Need::Nothing, None)
+        } else if is_deletion(&stored_key) {
+            (past, newest.remove(&*key))
+        } else {
+            (Need::Current, newest.insert(key.to_vec(), needs.len()))
+        };
+        if let Some(replaced) = replaced.and_then(|position| needs.get_mut(position)) {
+            *replaced = past;
+        }
+        needs.push(need);
+        last = stored_key;
+    }
+    Ok((needs, revision))
 }
 
 /// Returns whether the database key `at` ends with the suffix that marks a deletion.

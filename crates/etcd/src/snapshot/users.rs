@@ -1,8 +1,9 @@
 //! Reads and writes the users and roles in a snapshot of etcd.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use paxosd_core::kv::users::{Credential, Role, Table, User};
 use prost::Message;
 
@@ -11,40 +12,66 @@ use crate::auth::{Permission, StoredRole, StoredUser, UserOptions};
 use crate::bolt::{Pair, Reader};
 
 /// The bucket with etcd's authentication settings.
-const AUTH_BUCKET: &str = "auth";
-const USERS_BUCKET: &str = "authUsers";
-const ROLES_BUCKET: &str = "authRoles";
+pub(crate) const AUTH_BUCKET: &str = "auth";
+pub(crate) const USERS_BUCKET: &str = "authUsers";
+pub(crate) const ROLES_BUCKET: &str = "authRoles";
 
 /// The keys in the bucket `AUTH_BUCKET`.
 const AUTH_ENABLED_KEY: &str = "authEnabled";
 const AUTH_REVISION_KEY: &str = "authRevision";
 
-pub(super) fn read_user_table(
-    database: &mut Reader<impl Read + Seek>,
-) -> Result<Table, SavedError> {
-    let mut table = Table::default();
-    for pair in database.bucket(AUTH_BUCKET)? {
-        let (name, value) = pair?;
-        table.is_enabled |= name == AUTH_ENABLED_KEY && *value == [1];
-    }
-    for pair in database.bucket(USERS_BUCKET)? {
-        let stored = StoredUser::decode(pair?.1)?;
-        let mut user = User::new(credential_of(&stored));
-        user.roles.extend(stored.roles);
-        table.users.insert(stored.name, user);
-    }
-    for pair in database.bucket(ROLES_BUCKET)? {
-        let stored = StoredRole::decode(pair?.1)?;
-        let mut role = Role::default();
-        role.powers.administer = stored.administer;
-        role.powers.backup = stored.backup;
-        role.powers.monitor = stored.monitor;
-        for permission in stored.keyPermission.into_iter().filter_map(Permission::for_table) {
-            role.widen(permission);
+/// The users and roles in the form in which etcd stores them.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct StoredUsers {
+    pub(crate) is_enabled: bool,
+    /// etcd's count of the changes of users and roles, which it calls the auth revision.
+    pub(crate) revision: u64,
+    pub(crate) users: BTreeMap<String, StoredUser>,
+    pub(crate) roles: BTreeMap<String, StoredRole>,
+}
+
+impl StoredUsers {
+    pub(crate) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Self, SavedError> {
+        let mut all = Self::default();
+        for pair in database.bucket(AUTH_BUCKET)? {
+            let (name, mut value) = pair?;
+            all.is_enabled |= name == AUTH_ENABLED_KEY && *value == [1];
+            if name == AUTH_REVISION_KEY {
+                all.revision = value.try_get_u64().unwrap_or(0);
+            }
         }
-        table.roles.insert(stored.name, role);
+        for pair in database.bucket(USERS_BUCKET)? {
+            let user = StoredUser::decode(pair?.1)?;
+            all.users.insert(user.name.clone(), user);
+        }
+        for pair in database.bucket(ROLES_BUCKET)? {
+            let role = StoredRole::decode(pair?.1)?;
+            all.roles.insert(role.name.clone(), role);
+        }
+        Ok(all)
     }
-    Ok(table)
+
+    /// Converts to the user table of the key-value store.
+    pub(crate) fn into_table(self) -> Table {
+        let mut table = Table::default();
+        table.is_enabled = self.is_enabled;
+        for (name, stored) in self.users {
+            let mut user = User::new(credential_of(&stored));
+            user.roles.extend(stored.roles);
+            table.users.insert(name, user);
+        }
+        for (name, stored) in self.roles {
+            let mut role = Role::default();
+            role.powers.administer = stored.administer;
+            role.powers.backup = stored.backup;
+            role.powers.monitor = stored.monitor;
+            for permission in stored.keyPermission.into_iter().filter_map(Permission::for_table) {
+                role.widen(permission);
+            }
+            table.roles.insert(name, role);
+        }
+        table
+    }
 }
 
 /// Returns the buckets that represent `table`, each with its pairs sorted by key.

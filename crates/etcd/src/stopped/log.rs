@@ -1,0 +1,228 @@
+//! Assembles a member's Raft log from the records of all its WAL files.
+//!
+//! etcd only appends records. An entry replaces all entries from its index on, and a snapshot from
+//! the leader replaces the whole log. etcd deletes the oldest files once a snapshot covers them.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+
+use bytes::Bytes;
+use paxosd_core::takeover::Position;
+use prost::Message as _;
+
+use super::members::ClusterChange;
+use super::raft::{ENTRY_NORMAL, Entry, HardState, Metadata, SnapshotRecord};
+use super::records::{RecordKind, Records};
+use super::request::ClusterRequest;
+use super::{Damage, Directory, FileName, StoppedError, wal_sequence_number};
+
+/// How many bytes of a WAL file are read at once.
+const READ_BUFFER_BYTES: usize = 256 << 10;
+
+/// What is needed of a member's Raft log.
+#[derive(Default)]
+pub(super) struct RaftLog {
+    pub(super) metadata: Metadata,
+    pub(super) state: HardState,
+    /// The last snapshot that is committed. A new WAL begins with a snapshot at the index 0.
+    pub(super) snapshot: Position,
+    /// The last entry, or the snapshot if no entry follows it.
+    pub(super) end: Position,
+    /// The entries above the consistent index, in order.
+    pub(super) tail: Vec<Entry>,
+    /// The changes of the members and of the cluster's version, by the index of their entries.
+    pub(super) changes: BTreeMap<u64, ClusterChange>,
+    /// Whether an entry writes a key of the v2 API.
+    pub(super) has_v2_keys: bool,
+    /// The index at which each term begins, and that term. The log has every entry from the first
+    /// of these indexes to `end`.
+    terms: BTreeMap<u64, u64>,
+    /// All records of snapshots, in order.
+    snapshots: Vec<SeenSnapshot>,
+    /// The name of the last file.
+    last_file: String,
+}
+
+/// The record of a snapshot, which may not be committed.
+#[derive(Clone, Copy)]
+struct SeenSnapshot {
+    position: Position,
+    /// Whether the log had another entry at the snapshot's index, and no entry was written since.
+    /// All entries in the files then belong to a log that the snapshot has replaced.
+    replaces_entries: bool,
+}
+
+impl RaftLog {
+    /// Reads all WAL files. Of the requests, keeps only those above `consistent_index`.
+    pub(super) fn read(
+        directory: &impl Directory,
+        consistent_index: u64,
+    ) -> Result<Self, StoppedError> {
+        let names = consecutive_names(directory.wal_names())?;
+        let mut log = Self::default();
+        let mut previous = None;
+        for name in &names {
+            let file_name = FileName::Wal(name.clone());
+            let mut read = || {
+                let file = BufReader::with_capacity(READ_BUFFER_BYTES, directory.open(&file_name)?);
+                let mut records = Records::open(file, previous)?;
+                log.read_owner(&mut records, previous.is_none())?;
+                log.read_records(&mut records, consistent_index)?;
+                if records.is_torn() && Some(name) != names.last() {
+                    return Err(Damage::Truncated { offset: records.offset() });
+                }
+                Ok(records.checksum())
+            };
+            let checksum = read().map_err(|damage| damage.in_file(&file_name))?;
+            previous = Some((name, checksum));
+            log.last_file.clone_from(name);
+        }
+        log.apply_last_snapshot().map_err(|damage| damage.in_file(&FileName::WalDirectory))?;
+        log.check_reaches(log.state.commit)?;
+        Ok(log)
+    }
+
+    /// Fails if the log ends before the entry `committed`.
+    pub(super) fn check_reaches(&self, committed: u64) -> Result<(), StoppedError> {
+        if committed <= self.end.index {
+            return Ok(());
+        }
+        let last_file = FileName::Wal(self.last_file.clone());
+        Err(Damage::ShortLog { end: self.end.index, committed }.in_file(&last_file))
+    }
+
+    /// Returns whether the files have every entry from the entry after `index` to the end.
+    pub(super) fn has_entries_after(&self, index: u64) -> bool {
+        self.terms.first_key_value().is_some_and(|(first, _)| first - 1 <= index)
+    }
+
+    pub(super) fn has_conf_change_after(&self, index: u64) -> bool {
+        self.changes_after(index).any(|(_, change)| matches!(change, ClusterChange::Members(_)))
+    }
+
+    pub(super) fn changes_after(&self, index: u64) -> impl Iterator<Item = (&u64, &ClusterChange)> {
+        self.changes.iter().filter(move |(at, _)| **at > index)
+    }
+
+    /// Returns the cluster's minor version, if an entry after the last snapshot sets the version.
+    pub(super) fn minor_version(&self) -> Option<u64> {
+        let versions = self.changes_after(self.snapshot.index).filter_map(|(_, change)| {
+            if let ClusterChange::MinorVersion(minor) = change { Some(*minor) } else { None }
+        });
+        versions.last()
+    }
+
+    /// Reads the ids of the member and the cluster, with which every file begins.
+    fn read_owner(
+        &mut self,
+        records: &mut Records<impl Read>,
+        is_first: bool,
+    ) -> Result<(), Damage> {
+        let offset = records.offset();
+        let (kind, data) = records.next_record()?.ok_or(Damage::Truncated { offset })?;
+        let metadata = Metadata::decode(data).ok().filter(|_| kind == RecordKind::Metadata);
+        let metadata = metadata.ok_or(Damage::Record { offset })?;
+        if !is_first && metadata != self.metadata {
+            return Err(Damage::OtherMember);
+        }
+        self.metadata = metadata;
+        Ok(())
+    }
+
+    fn read_records(
+        &mut self,
+        records: &mut Records<impl Read>,
+        consistent_index: u64,
+    ) -> Result<(), Damage> {
+        loop {
+            let offset = records.offset();
+            let Some((kind, data)) = records.next_record()? else { return Ok(()) };
+            self.add_record(kind, data, consistent_index).ok_or(Damage::Record { offset })?;
+        }
+    }
+
+    /// Returns `None` if the record is invalid.
+    fn add_record(&mut self, kind: RecordKind, data: Bytes, consistent_index: u64) -> Option<()> {
+        match kind {
+            RecordKind::Entry => {
+                let entry = Entry::decode(data).ok().filter(|entry| entry.index > 0)?;
+                self.add_entry(entry, consistent_index);
+            }
+            RecordKind::State => self.state = HardState::decode(data).ok()?,
+            RecordKind::Snapshot => {
+                let SnapshotRecord { index, term } = SnapshotRecord::decode(data).ok()?;
+                let own_term = self.terms.range(..=index).next_back().map(|(_, term)| *term);
+                let replaces_entries = own_term.is_some_and(|own_term| own_term != term);
+                let position = Position { term, index };
+                self.snapshots.push(SeenSnapshot { position, replaces_entries });
+            }
+            RecordKind::Metadata | RecordKind::Checksum => return None,
+        }
+        Some(())
+    }
+
+    fn add_entry(&mut self, entry: Entry, consistent_index: u64) {
+        let Entry { index, term, .. } = entry;
+        if index <= self.end.index {
+            self.discard_from(index);
+        } else if index - 1 > self.end.index {
+            // Only a snapshot can bridge the gap, and then the earlier entries are not needed.
+            self.discard_from(0);
+        }
+        if self.terms.last_key_value().is_none_or(|(_, last_term)| *last_term != term) {
+            self.terms.insert(index, term);
+        }
+        self.end = Position { term, index };
+        if let Some(snapshot) = self.snapshots.last_mut() {
+            snapshot.replaces_entries = false;
+        }
+        if entry.kind != ENTRY_NORMAL {
+            self.changes.insert(index, ClusterChange::Members(entry));
+            return;
+        }
+        if let Some(request) = ClusterRequest::of_entry(&entry.data) {
+            let is_write = request.method == "PUT" || request.method == "POST";
+            self.has_v2_keys |= is_write && request.path.starts_with(b"/1/");
+            self.changes.extend(ClusterChange::of_request(request).map(|change| (index, change)));
+        }
+        if index > consistent_index {
+            self.tail.push(entry);
+        }
+    }
+
+    /// Discards the entry at `index` and all later entries.
+    fn discard_from(&mut self, index: u64) {
+        self.tail.truncate(self.tail.partition_point(|entry| entry.index < index));
+        self.changes.split_off(&index);
+        self.terms.split_off(&index);
+    }
+
+    /// Finds the last committed snapshot, and checks that the entries continue it. etcd records a
+    /// received snapshot before the commit index, and ignores it after a crash in between.
+    fn apply_last_snapshot(&mut self) -> Result<(), Damage> {
+        let is_committed = |seen: &&SeenSnapshot| seen.position.index <= self.state.commit;
+        let last = self.snapshots.iter().filter(is_committed).max_by_key(|it| it.position.index);
+        let SeenSnapshot { position, replaces_entries } = *last.ok_or(Damage::MissingWalFile)?;
+        self.snapshot = position;
+        // An entry from a term before the snapshot's term cannot follow the snapshot.
+        let is_replaced = replaces_entries || self.end.term < position.term;
+        if is_replaced || self.end.index < position.index {
+            self.discard_from(0);
+            self.end = position;
+        } else if self.end.index > position.index && !self.has_entries_after(position.index) {
+            return Err(Damage::Gap { index: self.terms.keys().next().copied().unwrap_or(0) });
+        }
+        Ok(())
+    }
+}
+
+/// Returns the names of the WAL files in order. Fails if a file between two others is missing.
+fn consecutive_names(names: Vec<String>) -> Result<Vec<String>, StoppedError> {
+    let numbered = |name: String| Some((wal_sequence_number(&name)?, name));
+    let mut files: Vec<_> = names.into_iter().filter_map(numbered).collect();
+    files.sort();
+    if files.is_empty() || !files.is_sorted_by(|(one, _), (next, _)| next - one <= 1) {
+        return Err(Damage::MissingWalFile.in_file(&FileName::WalDirectory));
+    }
+    Ok(files.into_iter().map(|(_, name)| name).collect())
+}
