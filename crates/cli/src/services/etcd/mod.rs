@@ -21,6 +21,8 @@ mod new_flags;
 mod ports;
 mod restored;
 mod settings;
+#[cfg_attr(not(test), expect(dead_code, reason = "the takeover does not call it yet"))]
+mod stopped;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,9 @@
-//! Begins a new cluster with the keys and leases in a snapshot of etcd.
+//! Begins a new cluster with the keys and leases in a database of etcd: a snapshot, or the database
+//! of a stopped member.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read, Seek};
 use std::path::Path;
 
 use paxosd_config::Config;
@@ -9,13 +11,29 @@ use paxosd_core::backup::Backup;
 use paxosd_core::kv::users::Table;
 use paxosd_core::kv::{Adoption, AdoptionError, Grant, LeaseId, NamedQuota, Quota, Store};
 use paxosd_core::types::{FormatVersion, Index, Revision};
-use paxosd_etcd::messages::KeyValue;
 use paxosd_etcd::{Saved, SavedError};
 
 use super::FoundingLearner;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::unusable_backup_failure;
+
+/// The import of one database of etcd into a key-value store.
+pub(crate) struct DatabaseImport<'a> {
+    /// The path of the database, for messages.
+    pub(crate) file: &'a Path,
+    pub(crate) config: &'a Config,
+    pub(crate) origin: Origin,
+}
+
+/// Where a database comes from. This decides the wording of errors and hints.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A snapshot, which is restored with paxosd's settings.
+    Snapshot,
+    /// The directory of a stopped etcd, which is taken over with etcd's flags.
+    StoppedMember,
+}
 
 /// Whether `file` is a regular file that begins like a database of etcd. A pipe is not inspected,
 /// because reading would consume its data.
@@ -73,45 +91,167 @@ fn read_snapshot_into_store(
     founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<Store, Failure> {
-    let config = &founder.config;
-    let damaged = |error: SavedError| cannot_restore_failure(file, &error).hint(error.hint());
+    let import = DatabaseImport { file, config: &founder.config, origin: Origin::Snapshot };
     let opened = File::open(file);
     let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
-    let mut saved = Saved::open(opened).map_err(damaged)?;
+    let mut saved = Saved::open(opened).map_err(|error| import.damage_failure(&error))?;
     if !saved.has_checksum() {
         warn(format!("{} has no checksum, so damage may go unnoticed", file.display()));
     }
     // Import the earlier versions of the keys only with `--keep-revisions`. Otherwise the new
     // cluster starts at a far higher revision, and treats all earlier revisions as compacted.
     let has_history = founder.continuation.keeps_revisions;
-    let mut store = match build_store_from_snapshot(file, &mut saved, config, has_history) {
-        Err(failure) if has_history => {
-            let store = build_store_from_snapshot(file, &mut saved, config, false)?;
-            warn(format!("the history is left out; with it, {}", failure.message));
-            store
-        }
-        adopted => adopted?,
-    };
-    // Give the store a cluster id that does not derive from the cluster's name. That needs format
-    // version 8 on all nodes. The setting `api.users` proves that they support it, because older
-    // nodes refuse that setting.
-    if config.api.users && config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
-        store.begin_with_own_id();
-    }
-    let users = if config.api.users { saved.users().map_err(damaged)? } else { Table::default() };
-    if users == Table::default() {
+    let store = import.read_keys(&mut saved, has_history, import.quota(), warn)?;
+    if !founder.config.api.users {
         return Ok(store);
     }
-    require_format(
-        config,
-        FormatVersion::USERS,
-        "a cluster that begins with the users of an etcd",
-    )?;
-    if users.users.values().any(|user| user.credential.tokens().len() > 1) {
-        require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
+    import.add_users(store, saved.users().map_err(|error| import.damage_failure(&error))?)
+}
+
+impl DatabaseImport<'_> {
+    /// Returns the quota that the configuration asks for.
+    pub(crate) fn quota(&self) -> NamedQuota {
+        let keys = &self.config.keys;
+        let history_ms = keys.history_minutes.map(|minutes| minutes * 60_000);
+        NamedQuota { max_bytes: keys.max_bytes, history_ms }
     }
-    let hint = "without api.users, the users and roles are left out";
-    store.with_users(users).map_err(|error| cannot_restore_failure(file, &error).hint(hint))
+
+    /// Builds a store with `quota` from the leases and keys in `saved`. With `has_history`, the
+    /// store also gets the earlier versions of the keys, or `warn` is told why it cannot.
+    pub(crate) fn read_keys(
+        &self,
+        saved: &mut Saved<impl Read + Seek>,
+        has_history: bool,
+        quota: NamedQuota,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<Store, Failure> {
+        match self.build_store(saved, has_history, quota) {
+            Err(failure) if has_history => {
+                let store = self.build_store(saved, false, quota)?;
+                warn(format!("the history is left out; with it, {}", failure.message));
+                Ok(store)
+            }
+            adopted => adopted,
+        }
+    }
+
+    /// Gives `store` etcd's `users`, and a cluster id of its own. Call this only if `api.users` is
+    /// set.
+    pub(crate) fn add_users(&self, mut store: Store, users: Table) -> Result<Store, Failure> {
+        let config = self.config;
+        // Give the store a cluster id that does not derive from the cluster's name. That needs
+        // format version 8 on all nodes. The setting `api.users` proves that they support it,
+        // because older nodes refuse that setting.
+        if config.cluster.format_max >= u64::from(FormatVersion::OWN_IDS.get()) {
+            store.begin_with_own_id();
+        }
+        if users == Table::default() {
+            return Ok(store);
+        }
+        require_format(
+            config,
+            FormatVersion::USERS,
+            "a cluster that begins with the users of an etcd",
+        )?;
+        if users.users.values().any(|user| user.credential.tokens().len() > 1) {
+            require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
+        }
+        let hint = match self.origin {
+            Origin::Snapshot => "without api.users, the users and roles are left out",
+            Origin::StoppedMember => "start etcd again, and correct its users and roles",
+        };
+        store.with_users(users).map_err(|error| self.failure(Exit::Error, &error).hint(hint))
+    }
+
+    /// Fails if a key and its value exceed the request limit. Such an entry might not fit into a
+    /// message to another learner either.
+    pub(crate) fn check_entry_fits_request(&self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        let bytes_max = self.config.limits.request_bytes;
+        let bytes = key.len() + value.len();
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        let hint = match self.origin {
+            Origin::Snapshot => format!("raise limits.request_bytes, which is {bytes_max}"),
+            Origin::StoppedMember => format!("raise --max-request-bytes to at least {bytes}"),
+        };
+        let reason = format!("its key \"{}\" has {bytes} bytes", key.escape_ascii());
+        Err(self.failure(Exit::Refused, &reason).hint(hint))
+    }
+
+    /// Returns the failure for a database whose keys cannot be imported with their revisions.
+    pub(crate) fn adoption_failure(&self, error: &AdoptionError) -> Failure {
+        if let AdoptionError::NoSpace { enough_bytes, .. } = error {
+            let setting = match self.origin {
+                Origin::Snapshot => "keys.max_bytes",
+                Origin::StoppedMember => "--quota-backend-bytes",
+            };
+            let hint = format!("raise {setting}, for example to {enough_bytes}");
+            return self.failure(Exit::Refused, error).hint(hint);
+        }
+        match self.origin {
+            Origin::Snapshot => self.failure(Exit::Error, error).hint(
+                "`paxosd keys import FILE` gives the keys new revisions, in a running cluster",
+            ),
+            Origin::StoppedMember => with_damaged_member_hints(self.failure(Exit::Refused, error)),
+        }
+    }
+
+    /// Returns the failure for a database that cannot be read.
+    pub(crate) fn damage_failure(&self, error: &SavedError) -> Failure {
+        match self.origin {
+            Origin::Snapshot => self.failure(Exit::Error, error).hint(error.hint()),
+            Origin::StoppedMember => with_damaged_member_hints(self.failure(Exit::Refused, error)),
+        }
+    }
+
+    fn build_store(
+        &self,
+        saved: &mut Saved<impl Read + Seek>,
+        has_history: bool,
+        quota: NamedQuota,
+    ) -> Result<Store, Failure> {
+        let damaged = |error| self.damage_failure(&error);
+        let refused = |error| self.adoption_failure(&error);
+        let grants = saved.leases().iter().filter_map(|(id, ttl)| {
+            Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
+        });
+        let last = Revision::new(saved.revision()).max(Revision::FIRST);
+        let first = if has_history { Revision::new(saved.compacted()) } else { last };
+        let mut adoption = Adoption::with_history(first, last, grants).map_err(refused)?;
+        let versions: Box<dyn Iterator<Item = _>> = if has_history {
+            Box::new(saved.history().map_err(damaged)?)
+        } else {
+            Box::new(saved.keys().map_err(damaged)?.map(|key| Ok((key?, true))))
+        };
+        for version in versions {
+            let (key, is_current) = version.map_err(damaged)?;
+            self.check_entry_fits_request(&key.key, &key.value)?;
+            let add = if is_current { Adoption::add } else { Adoption::add_past };
+            add(&mut adoption, &key.key, key.head(), &key.value).map_err(refused)?;
+        }
+        adoption.finish(quota).map_err(refused)
+    }
+
+    fn failure(&self, exit: Exit, reason: &dyn Display) -> Failure {
+        let act = match self.origin {
+            Origin::Snapshot => "restored",
+            Origin::StoppedMember => "taken over",
+        };
+        Failure::new(exit, format!("{} cannot be {act}: {reason}", self.file.display()))
+    }
+}
+
+/// Adds to `failure` what an operator can do about a damaged file of a stopped etcd.
+pub(crate) fn with_damaged_member_hints(failure: Failure) -> Failure {
+    failure
+        .hint(
+            "if the cluster has other members, they have the data: give this member an empty data \
+             directory, and an empty --wal-dir if it has one",
+        )
+        .append_hint(
+            "if this is the only member, restore a snapshot with `etcdutl snapshot restore`",
+        )
 }
 
 /// Fails if `cluster.format_max` is below `format`. `what` names the feature that needs this format
@@ -122,63 +262,4 @@ fn require_format(config: &Config, format: FormatVersion, what: &str) -> Result<
     }
     Err(Failure::new(Exit::Refused, format!("{what} needs format version {}", format.get()))
         .hint("remove cluster.format_max"))
-}
-
-/// Builds a store from the leases and keys in `saved`, with their earlier versions if `has_history`
-/// is set.
-fn build_store_from_snapshot(
-    file: &Path,
-    saved: &mut Saved<File>,
-    config: &Config,
-    has_history: bool,
-) -> Result<Store, Failure> {
-    let damaged = |error: SavedError| cannot_restore_failure(file, &error).hint(error.hint());
-    let refused = |error| adoption_failure(file, &error);
-    let grants = saved.leases().iter().filter_map(|(id, ttl)| {
-        Some(Grant { lease: LeaseId::new(*id)?, ttl: u64::try_from(*ttl).unwrap_or(0) })
-    });
-    let last = Revision::new(saved.revision()).max(Revision::FIRST);
-    let first = if has_history { Revision::new(saved.compacted()) } else { last };
-    let mut adoption = Adoption::with_history(first, last, grants).map_err(refused)?;
-    let versions: Box<dyn Iterator<Item = _>> = if has_history {
-        Box::new(saved.history().map_err(damaged)?)
-    } else {
-        Box::new(saved.keys().map_err(damaged)?.map(|key| Ok((key?, true))))
-    };
-    for version in versions {
-        let (key, is_current) = version.map_err(damaged)?;
-        check_entry_fits_request(file, &key, config.limits.request_bytes)?;
-        let add = if is_current { Adoption::add } else { Adoption::add_past };
-        add(&mut adoption, &key.key, key.head(), &key.value).map_err(refused)?;
-    }
-    let history_ms = config.keys.history_minutes.map(|minutes| minutes * 60_000);
-    adoption.finish(NamedQuota { max_bytes: config.keys.max_bytes, history_ms }).map_err(refused)
-}
-
-/// Fails if a key and its value exceed the request limit `bytes_max`. Such an entry might not fit
-/// into a message to another learner either.
-fn check_entry_fits_request(file: &Path, key: &KeyValue, bytes_max: usize) -> Result<(), Failure> {
-    let bytes = key.key.len() + key.value.len();
-    if bytes <= bytes_max {
-        return Ok(());
-    }
-    let file = file.display();
-    let name = key.key.escape_ascii();
-    let message = format!("{file} cannot be restored: its key \"{name}\" has {bytes} bytes");
-    Err(Failure::new(Exit::Refused, message)
-        .hint(format!("raise limits.request_bytes, which is {bytes_max}")))
-}
-
-/// Returns the failure for a snapshot whose keys cannot be imported with their revisions.
-fn adoption_failure(file: &Path, error: &AdoptionError) -> Failure {
-    let failure = cannot_restore_failure(file, error);
-    if let AdoptionError::NoSpace { enough_bytes, .. } = error {
-        return Failure::new(Exit::Refused, failure.message)
-            .hint(format!("raise keys.max_bytes, for example to {enough_bytes}"));
-    }
-    failure.hint("`paxosd keys import FILE` gives the keys new revisions, in a running cluster")
-}
-
-fn cannot_restore_failure(file: &Path, error: &dyn std::error::Error) -> Failure {
-    Failure::new(Exit::Error, format!("{} cannot be restored: {error}", file.display()))
 }
