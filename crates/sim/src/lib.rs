@@ -29,6 +29,7 @@
 //! - [`museum`]: planted bugs, and how many seeds it takes to notice each.
 //! - [`model`]: a model checker: the same code in every state within small bounds.
 //! - [`rollout`]: a separate model of Kubernetes, which tests the planner of rollouts.
+//! - [`takeover`]: a separate model of etcd, which tests the takeover. [`seeded`] runs both models.
 //! - [`costs`]: what fixed scenarios send and write.
 
 mod acceptor_host;
@@ -67,9 +68,11 @@ pub mod rng;
 mod roles;
 pub mod rollout;
 pub mod runner;
+pub mod seeded;
 mod slow;
 mod split;
 pub mod story;
+pub mod takeover;
 mod trace;
 mod verdicts;
 mod waste;

@@ -1,6 +1,6 @@
 //! `cargo sim`: runs seeds, and says which broke a rule and how to repeat them. `cargo sim check`
 //! checks recorded histories. `cargo sim model` explores every state within small bounds.
-//! `cargo sim rollout` runs the model of Kubernetes.
+//! `cargo sim rollout` runs the model of Kubernetes, and `cargo sim takeover` that of etcd.
 #![expect(clippy::print_stdout, reason = "a command line tells on standard output")]
 
 mod check;
@@ -8,11 +8,12 @@ mod check;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use sim::model::{self, Outcome};
 use sim::plan::Plan;
 use sim::runner::{self, Summary};
-use sim::{Keeps, rollout, story};
+use sim::seeded::{self, Model};
+use sim::{Keeps, rollout, story, takeover};
 
 /// Simulates a whole cluster for each seed and checks every event.
 #[derive(Debug, Parser)]
@@ -64,20 +65,26 @@ enum Verb {
         quick: bool,
     },
     /// Tests the planner of rollouts against a model of Kubernetes.
-    Rollout {
-        /// Runs only this seed, and prints its story.
-        #[arg(long, conflicts_with_all = ["seeds", "from", "fresh"])]
-        seed: Option<u64>,
-        /// How many seeds to run.
-        #[arg(long, default_value_t = 10_000)]
-        seeds: u64,
-        /// The first seed.
-        #[arg(long, default_value_t = 0)]
-        from: u64,
-        /// Chooses the first seed at random, so that every run tries others.
-        #[arg(long, conflicts_with = "from")]
-        fresh: bool,
-    },
+    Rollout(ModelSeeds),
+    /// Tests the takeover from etcd against a model of etcd and of its operator.
+    Takeover(ModelSeeds),
+}
+
+/// Which seeds of a separate model to run.
+#[derive(Debug, Args)]
+struct ModelSeeds {
+    /// Runs only this seed, and prints its story.
+    #[arg(long, conflicts_with_all = ["seeds", "from", "fresh"])]
+    seed: Option<u64>,
+    /// How many seeds to run.
+    #[arg(long, default_value_t = 10_000)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// Chooses the first seed at random, so that every run tries others.
+    #[arg(long, conflicts_with = "from")]
+    fresh: bool,
 }
 
 fn main() -> ExitCode {
@@ -85,10 +92,8 @@ fn main() -> ExitCode {
     match &arguments.verb {
         Some(Verb::Check { files }) => return check::run(files),
         Some(Verb::Model { quick }) => return exit(explore(*quick)),
-        Some(Verb::Rollout { seed: Some(seed), .. }) => return exit(tell_rollout(*seed)),
-        Some(Verb::Rollout { seed: None, seeds, from, fresh: is_fresh }) => {
-            return exit(run_rollouts(if *is_fresh { fresh() } else { *from }, *seeds));
-        }
+        Some(Verb::Rollout(seeds)) => return exit(run_model("rollout", rollout::run, seeds)),
+        Some(Verb::Takeover(seeds)) => return exit(run_model("takeover", takeover::run, seeds)),
         None => {}
     }
     match plan(&arguments) {
@@ -124,9 +129,9 @@ fn exit(holds: bool) -> ExitCode {
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Prints the story of one seed of the model of Kubernetes, and returns whether all rules hold.
-fn tell_rollout(seed: u64) -> bool {
-    let run = rollout::run(seed, true);
+/// Prints the story of one seed of `model`, and returns whether all rules hold.
+fn tell_model(model: Model, seed: u64) -> bool {
+    let run = model(seed, true);
     for line in &run.story {
         println!("{line}");
     }
@@ -136,14 +141,20 @@ fn tell_rollout(seed: u64) -> bool {
     run.violation.is_none()
 }
 
-/// Runs seeds of the model of Kubernetes, prints the coverage, and returns whether all rules hold.
-fn run_rollouts(from: u64, seeds: u64) -> bool {
-    let summary = rollout::run_many(from, seeds);
+/// Runs seeds of `model`, whose subcommand is `verb`. Prints the coverage, and returns whether all
+/// rules hold.
+fn run_model(verb: &str, model: Model, chosen: &ModelSeeds) -> bool {
+    if let Some(seed) = chosen.seed {
+        return tell_model(model, seed);
+    }
+    let from = if chosen.fresh { fresh() } else { chosen.from };
+    let seeds = chosen.seeds;
+    let summary = seeded::run_many(model, from, seeds);
     for (kind, count) in &summary.coverage {
         println!("{count:>9}  {kind}");
     }
     for (seed, violation) in &summary.failures {
-        println!("{}; see `cargo sim rollout --seed {seed}`", violation.detail);
+        println!("{}; see `cargo sim {verb} --seed {seed}`", violation.detail);
     }
     println!("{seeds} seeds from {from} on, {} broken", summary.failures.len());
     summary.failures.is_empty()

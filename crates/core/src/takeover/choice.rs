@@ -4,6 +4,7 @@
 //! such a log contains every committed entry. The same rule chooses the source here.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::{EtcdMember, Import, Report, Response, Responses};
 use crate::types::planted::{Bug, planted};
@@ -17,6 +18,8 @@ pub enum Obstacle {
     OpenMemberChange(EtcdMember),
     /// This member was added to etcd, but has never started, so its name is unknown.
     NeverStarted(EtcdMember),
+    /// This member has missed so many changes of the members that it cannot find the source.
+    Lagging(EtcdMember),
     /// No majority of the voting members has a log. These members have none.
     NoMajority(Vec<EtcdMember>),
     /// This member's database has a revision that the replay of the chosen log does not reach.
@@ -35,8 +38,19 @@ pub(super) struct Choice<'a> {
     pub(super) reports: Vec<&'a Report>,
 }
 
-/// Returns the report with the most up-to-date log. Its list of members counts, so the caller asks
-/// those members in the next round. Of equal logs, that of the lowest member id wins.
+/// Returns the other members that the next round must ask: those in any known log. This member's
+/// own log may lack members, and so may a longer log that Raft would have overwritten.
+#[must_use]
+pub fn members_to_ask(own: &Report, responses: &Responses) -> Vec<EtcdMember> {
+    // The most up-to-date log comes last, so that its peer URLs count.
+    let reports = other_reports(own, responses).chain([own, newest_report(own, responses)]);
+    let members = reports.flat_map(|report| &report.log.members);
+    let by_id: BTreeMap<_, _> = members.map(|member| (member.id, member)).collect();
+    by_id.into_values().filter(|member| member.id != own.log.member_id).cloned().collect()
+}
+
+/// Returns the report with the most up-to-date log. Of equal logs, that of the lowest member id
+/// wins.
 #[must_use]
 pub fn newest_report<'a>(own: &'a Report, responses: &'a Responses) -> &'a Report {
     let rank = |report: &&Report| {
@@ -81,7 +95,13 @@ impl<'a> Choice<'a> {
         if !absent.is_empty() && !planted(Bug::TakeOverWithoutAll) {
             return Err(Obstacle::Absent(absent));
         }
-        // It is unknown whether the members before or after the change have confirmed the writes.
+        let lagging = choice.reports.iter().find(|report| !choice.can_find_source(report));
+        if let Some(report) = lagging.filter(|_| !planted(Bug::IgnoreLaggingMember)) {
+            return Err(Obstacle::Lagging(choice.member_of(report)));
+        }
+        // A member of etcd uses a change only once it knows that the change is committed. So the
+        // others may still confirm writes with the members of two changes ago, and such a majority
+        // need not overlap a majority after an open change.
         if source.log.has_open_member_change && !planted(Bug::IgnoreOpenMemberChange) {
             return Err(Obstacle::OpenMemberChange(choice.member_of(source)));
         }
@@ -128,6 +148,12 @@ impl<'a> Choice<'a> {
         let id = report.log.member_id;
         let unlisted = || EtcdMember { id, ..EtcdMember::default() };
         self.source.log.member(id).cloned().unwrap_or_else(unlisted)
+    }
+
+    /// Whether the member that has sent `report` asks the source, or a member that lists the source.
+    fn can_find_source(&self, report: &Report) -> bool {
+        let lists = |one: &Report, other: &Report| one.log.member(other.log.member_id).is_some();
+        self.reports.iter().any(|other| lists(report, other) && lists(other, self.source))
     }
 
     fn has_log(&self, member: &EtcdMember) -> bool {

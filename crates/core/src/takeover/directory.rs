@@ -58,7 +58,9 @@ impl Beginning {
             (InPlace, OwnFiles::Decision) if planted(Bug::TrustStoredDecision) => Self::Finish,
             (InPlace, OwnFiles::Absent | OwnFiles::Decision) => Self::TakeOver,
             // Without the fence, the files in place may be those of a new etcd.
-            (PartlyMoved, OwnFiles::Decision) if !is_fenced => Self::RefuseTwoStores,
+            (PartlyMoved, OwnFiles::Decision) if !is_fenced && !planted(Bug::FinishBesideEtcd) => {
+                Self::RefuseTwoStores
+            }
             (EtcdFiles::Absent | PartlyMoved | Moved, OwnFiles::Decision) => Self::Finish,
             (PartlyMoved | Moved, OwnFiles::Absent) => Self::RefuseMovedFiles,
         }

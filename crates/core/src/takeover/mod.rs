@@ -26,7 +26,7 @@ mod directory;
 mod report;
 mod steps;
 
-pub use self::choice::{Obstacle, newest_report};
+pub use self::choice::{Obstacle, members_to_ask, newest_report};
 pub use self::directory::{Beginning, EtcdFiles, OwnFiles};
 pub use self::report::{
     Decision, EtcdLog, EtcdMember, Import, Position, Report, Response, Responses,

@@ -4,7 +4,7 @@
 //! its next start goes on from what the files and the other members show.
 
 use super::choice::{Choice, other_reports};
-use super::{Decision, EtcdMember, Obstacle, Report, Response, Responses, newest_report};
+use super::{Decision, EtcdMember, Obstacle, Report, Response, Responses};
 use crate::types::planted::{Bug, planted};
 
 /// What a member does next. Each change must be durable before the member reports it.
@@ -45,10 +45,6 @@ pub fn next_step(own: &Report, responses: &Responses) -> Step {
     if let Some((source, decision)) = deciders.next() {
         return step_towards_decision(own, source, decision);
     }
-    let newest = &newest_report(own, responses).log;
-    if newest.member(own_id).is_none() && !newest.has_open_member_change {
-        return Step::RefuseRemoved;
-    }
     Choice::make(own, responses)
         .and_then(|choice| step_before_decision(own, &choice))
         .unwrap_or_else(Step::Wait)
@@ -58,6 +54,9 @@ pub fn next_step(own: &Report, responses: &Responses) -> Step {
 fn step_before_decision(own: &Report, choice: &Choice<'_>) -> Result<Step, Obstacle> {
     let source = choice.source;
     let is_source = source.log.member_id == own.log.member_id;
+    if source.log.member(own.log.member_id).is_none() {
+        return Ok(Step::RefuseRemoved);
+    }
     // No member is fenced before the import has succeeded. So after a refusal, etcd starts as usual.
     let Some(import) = choice.current_import() else {
         return match (is_source, own.is_fenced || !planted(Bug::FenceBeforeImport)) {

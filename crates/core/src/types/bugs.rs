@@ -832,6 +832,8 @@ bugs! {
     TakeHeldLease,
     /// A member starts its nodes although etcd has run beside its data.
     StartBesideEtcd,
+    /// A member finishes a takeover although etcd has run after some of its files were moved.
+    FinishBesideEtcd,
     /// A member finishes a takeover with its stored decision, without reading etcd's log again.
     TrustStoredDecision,
     /// A takeover chooses the longest log, whatever the term of its last entry.
@@ -840,6 +842,8 @@ bugs! {
     ChooseOtherCluster,
     /// A takeover goes on while a member is silent or still runs etcd.
     TakeOverWithoutAll,
+    /// A takeover begins although a member knows no other member that lists the chosen one.
+    IgnoreLaggingMember,
     /// A takeover goes on although the chosen log ends in an unfinished change of the members.
     IgnoreOpenMemberChange,
     /// A takeover counts etcd's non-voting members towards the majority.

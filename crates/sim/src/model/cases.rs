@@ -8,7 +8,7 @@ use super::{
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rollout::first_seeds_hold;
-use crate::{bulk, distance, fleet, mounts, slow};
+use crate::{bulk, distance, fleet, mounts, slow, takeover};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -417,4 +417,22 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ActWithOtherImage, play: first_seeds_hold::<100> },
     Case { bug: Bug::ActWhileScaledDown, play: first_seeds_hold::<1_000> },
     Case { bug: Bug::TakeHeldLease, play: first_seeds_hold::<100> },
+    Case { bug: Bug::StartBesideEtcd, play: takeover::first_seeds_hold::<200> },
+    Case { bug: Bug::FinishBesideEtcd, play: takeover::first_seeds_hold::<1_000> },
+    Case { bug: Bug::TrustStoredDecision, play: takeover::first_seeds_hold::<100> },
+    Case { bug: Bug::ChooseLongestLog, play: takeover::first_seeds_hold::<500> },
+    Case { bug: Bug::ChooseOtherCluster, play: takeover::first_seeds_hold::<500> },
+    Case { bug: Bug::TakeOverWithoutAll, play: takeover::first_seeds_hold::<100> },
+    Case { bug: Bug::IgnoreLaggingMember, play: takeover::first_seeds_hold::<5_000> },
+    Case { bug: Bug::IgnoreOpenMemberChange, play: takeover::seed_holds::<65_732> },
+    Case { bug: Bug::CountEtcdLearners, play: takeover::first_seeds_hold::<500> },
+    Case { bug: Bug::TakeOverFromMinority, play: takeover::first_seeds_hold::<500> },
+    Case { bug: Bug::TermOfSourceOnly, play: takeover::first_seeds_hold::<100> },
+    Case { bug: Bug::KeepOutdatedImport, play: takeover::first_seeds_hold::<3_000> },
+    Case { bug: Bug::IgnoreHigherRevision, play: takeover::first_seeds_hold::<500> },
+    Case { bug: Bug::FenceBeforeImport, play: takeover::first_seeds_hold::<100> },
+    Case { bug: Bug::DecideBeforeFences, play: takeover::first_seeds_hold::<100> },
+    Case { bug: Bug::FinishWithChangedLog, play: takeover::first_seeds_hold::<200> },
+    Case { bug: Bug::KeepOutdatedDecision, play: takeover::first_seeds_hold::<2_000> },
+    Case { bug: Bug::SourceFinishesFirst, play: takeover::first_seeds_hold::<100> },
 ];

@@ -21,34 +21,9 @@ mod rules;
 mod script;
 mod world;
 
-use std::collections::BTreeMap;
-
 use self::world::World;
-use crate::oracle::Violation;
 use crate::runner;
-
-/// How often each kind of event has happened.
-pub type Coverage = BTreeMap<&'static str, u64>;
-
-/// The result of one seed.
-#[derive(Debug)]
-pub struct Run {
-    /// The rule that the run has broken, if any.
-    pub violation: Option<Violation>,
-    /// What has happened in the run.
-    pub coverage: Coverage,
-    /// One line for each event, if the story was asked for.
-    pub story: Vec<String>,
-}
-
-/// The result of many seeds.
-#[derive(Debug, Default)]
-pub struct Summary {
-    /// The seeds that have broken a rule, in the order in which they ran.
-    pub failures: Vec<(u64, Violation)>,
-    /// What has happened in all runs together.
-    pub coverage: Coverage,
-}
+use crate::seeded::{Coverage, Run};
 
 /// Runs one seed.
 #[must_use]
@@ -56,20 +31,6 @@ pub fn run(seed: u64, keeps_story: bool) -> Run {
     let mut world = World::new(seed, keeps_story);
     let violation = runner::catch(|| world.run()).err();
     Run { violation, coverage: world.coverage, story: world.story.unwrap_or_default() }
-}
-
-/// Runs `seeds` seeds, beginning with `from`.
-#[must_use]
-pub fn run_many(from: u64, seeds: u64) -> Summary {
-    let mut summary = Summary::default();
-    for seed in (0..seeds).map(|nth| from.wrapping_add(nth)) {
-        let Run { violation, coverage, .. } = run(seed, false);
-        summary.failures.extend(violation.map(|violation| (seed, violation)));
-        for (kind, count) in coverage {
-            *summary.coverage.entry(kind).or_default() += count;
-        }
-    }
-    summary
 }
 
 /// Runs the first `SEEDS` seeds as a case of the museum, and panics if one breaks a rule.

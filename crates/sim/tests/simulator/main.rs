@@ -7,3 +7,4 @@ mod model;
 mod rollout;
 mod seeds;
 mod story;
+mod takeover;

@@ -1,6 +1,6 @@
 //! Runs the planner of rollouts against the model of Kubernetes.
 
-use sim::rollout;
+use sim::{rollout, seeded};
 
 /// Each step, each report at rest and each rare event that the seeds must reach.
 const KINDS: &[&str] = &[
@@ -46,7 +46,7 @@ const KINDS: &[&str] = &[
 
 #[test]
 fn ten_thousand_seeds_hold_and_reach_each_step_and_outcome() {
-    let rollout::Summary { failures, coverage } = rollout::run_many(0, 10_000);
+    let seeded::Summary { failures, coverage } = seeded::run_many(rollout::run, 0, 10_000);
     assert!(failures.is_empty(), "see `cargo sim rollout --seed`: {failures:?}");
     let count = |kind| coverage.get(kind).copied().unwrap_or(0);
     for &kind in KINDS {
