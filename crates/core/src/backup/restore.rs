@@ -122,7 +122,18 @@ impl Backup<Cursor<Vec<u8>>> {
     /// When this binary cannot decode the backup that it has encoded, which only a bug can cause.
     #[must_use]
     pub fn of_keys(store: Store, limits: LogLimits) -> Self {
-        let state_machine = StateMachine::with_keys(limits, store);
+        Self::of_state(StateMachine::with_keys(limits, store), limits)
+    }
+
+    /// Like [`Backup::of_keys`], but the cluster begins with the term `term`. That needs format
+    /// version 10.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_keys_in_term(store: Store, limits: LogLimits, term: u64) -> Self {
+        Self::of_state(StateMachine::with_keys(limits, store).in_term(term), limits)
+    }
+
+    fn of_state(state_machine: StateMachine, limits: LogLimits) -> Self {
         let slot = state_machine.slot();
         let epoch = Epoch::restored(
             "keys".to_owned(),

@@ -94,6 +94,13 @@ impl StateMachine {
         self.term
     }
 
+    /// Returns this imported state with the term `number`, so that the terms continue above those
+    /// of the cluster from which the keys come.
+    pub(crate) fn in_term(self, number: u64) -> Self {
+        let format = self.format.max(FormatVersion::TERMS);
+        Self { term: Term { number, ..Term::FIRST }, format, ..self }
+    }
+
     /// Begins the next term, for a command from [`Term::batch`].
     pub(super) fn begin_term(&mut self, slot: Slot, command: &Command) {
         // After a restore, the current term may still be the one from the backup. The original
