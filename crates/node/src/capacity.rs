@@ -115,7 +115,8 @@ fn disk_space_of(directory: &Path) -> Option<Disk> {
 
 /// Returns the machine's memory in bytes, or the limit of the container or systemd unit if that is
 /// lower.
-fn memory_bytes() -> u64 {
+#[must_use]
+pub fn memory_bytes() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = u64::from(info.mem_unit).saturating_mul(info.totalram);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use super::Shared;
 use super::clock::sleep_until_next_second;
+use super::machines::etcd_cluster_id;
 use super::start::client_limits;
 
 /// How much longer a machine listens if nodes of another cluster with its name have tried to
@@ -33,9 +34,6 @@ const LISTED_PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often to check whether all nodes of the machine have started.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The header in which a real etcd names its cluster, in the response to `GET /members`.
-const ETCD_CLUSTER_HEADER: &str = "x-etcd-cluster-id";
 
 /// Returns the state with which `machine` starts. Call this before its nodes create their
 /// directories, so that an interrupted first start listens again. Blocks.
@@ -155,8 +153,7 @@ async fn ask_for_cluster(shared: &Shared, peer: &PeerAddress) -> Option<PeerClus
     // Ask the acceptor, which knows its cluster even while there is no leader.
     let reply = client.exchange(&to, "/acceptor/livez", request, LISTED_PEER_TIMEOUT).await.ok()?;
     let id = if reply.status == StatusCode::NOT_FOUND {
-        let reply = client.get(&to, "/members", LISTED_PEER_TIMEOUT).await.ok()?;
-        reply.headers.get(ETCD_CLUSTER_HEADER)?.to_str().ok()?.to_owned()
+        etcd_cluster_id(&client, &to).await?
     } else {
         epoch_of(&reply.headers)?
     };

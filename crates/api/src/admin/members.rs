@@ -483,8 +483,9 @@ pub(super) fn change_timeout(request: &Request<Incoming>) -> Result<Duration, Pr
 }
 
 fn not_formed_error() -> Problem {
-    Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1))
-        .detail("this proposer knows no members yet; if it has just started, it still asks for them")
+    Problem::unavailable("The cluster is not formed yet", Duration::from_secs(1)).detail(
+        "this proposer knows no members yet; if it has just started, it still asks for them",
+    )
 }
 
 /// Returns the 504 error for a membership change that may or may not take effect.

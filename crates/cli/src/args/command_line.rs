@@ -354,10 +354,12 @@ pub(crate) enum AnySubcommand {
     /// Run one machine with the flags and variables of etcd.
     ///
     /// The binary does the same if its name is `etcd`. Each flag is translated, ignored with a
-    /// warning, or refused; docs/operate/etcd-flags.md has the table.
+    /// warning, or refused; docs/operate/etcd-flags.md has the table. On the directory of a stopped
+    /// etcd, it takes over that etcd's data; see docs/operate/takeover.md.
     #[command(after_help = example!(
         "paxosd etcd                  # one process, on port 2379"
         "paxosd etcd --config-file /etc/etcd/etcd.yaml"
+        "paxosd etcd FLAGS --check    # could it take over this etcd?"
         "paxosd etcd --print-config   # the same as a file for `paxosd run`"
     ))]
     Etcd(EtcdArgs),

@@ -4,6 +4,7 @@
 //! - `daemon`: runs the nodes of this process, for `run` and `etcd`.
 //! - `start`: decides whether a machine forms, joins or resumes a cluster.
 //! - `join`: asks a running cluster to admit this machine.
+//! - `waiting_ports`: serves the ports of a machine before its nodes run.
 //! - `etcd`: translates the flags of etcd into a configuration, and starts a machine with it.
 //!
 //! Inspecting and changing a cluster:
@@ -32,3 +33,4 @@ pub(crate) mod restore;
 pub(crate) mod start;
 pub(crate) mod survey;
 pub(crate) mod token;
+pub(crate) mod waiting_ports;

@@ -76,6 +76,13 @@ fn client_without_node_key(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }
 
+/// Returns the cluster id of the etcd whose peer port is at `peer`, in hexadecimal digits. Returns
+/// `None` if no etcd responds there.
+pub async fn etcd_cluster_id(client: &HttpClient, peer: &Address) -> Option<String> {
+    let reply = client.get(peer, "/members", PEER_RESPONSE_TIMEOUT).await.ok()?;
+    Some(reply.headers.get("x-etcd-cluster-id")?.to_str().ok()?.to_owned())
+}
+
 /// Converts a machine's peer address into the address that the HTTP client dials.
 #[must_use]
 pub fn dialled(address: &PeerAddress) -> Address {

@@ -24,6 +24,9 @@ const HEDGE_DELAY: Duration = Duration::from_millis(400);
 /// join its cluster.
 pub(crate) const WAITING_TO_JOIN_PREFIX: &str = "this machine waits to join its cluster";
 
+/// Like `WAITING_TO_JOIN_PREFIX`, for a machine that is waiting to take over from etcd.
+pub(crate) const WAITING_TO_TAKE_OVER_PREFIX: &str = "this machine waits to take over from etcd";
+
 /// The responses of the nodes to `GET /cluster`.
 #[derive(Debug, Default)]
 pub(crate) struct ReportResponses {
@@ -87,13 +90,11 @@ impl ReportResponses {
         {
             let hint = "give --config in place of --url or PAXOSD_ENDPOINTS; with etcd's flags, \
                         the file is from-flags.yaml in the data directory";
-            // The advice to use `--config` does not fit a machine that is waiting to join, which
-            // has no configuration file yet. Show the hint from that machine's response instead.
-            let hint = problem
-                .hint
-                .as_deref()
-                .filter(|_| why.contains(WAITING_TO_JOIN_PREFIX))
-                .unwrap_or(hint);
+            // The advice to use `--config` does not fit a waiting machine, which has no
+            // configuration file yet. Show the hint from that machine's response instead.
+            let is_waiting =
+                why.contains(WAITING_TO_JOIN_PREFIX) || why.contains(WAITING_TO_TAKE_OVER_PREFIX);
+            let hint = problem.hint.as_deref().filter(|_| is_waiting).unwrap_or(hint);
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
             self.refusal.get_or_insert(failure.hint(printable(hint)));
         } else {

@@ -47,6 +47,18 @@ pub(super) fn write_auto_certificates(
     dir: &DataDir,
     own: &MachineConfig,
 ) -> io::Result<()> {
+    let needs_keys = flags.is_on("peer-auto-tls");
+    let keys = if needs_keys { fs::read_to_string(dir.node_key_file())? } else { String::new() };
+    write_auto_certificates_for(&keys, flags, dir, own)
+}
+
+/// Like `write_auto_certificates`, with `keys` as the text of the file with the shared node key.
+pub(super) fn write_auto_certificates_for(
+    keys: &str,
+    flags: &Flags,
+    dir: &DataDir,
+    own: &MachineConfig,
+) -> io::Result<()> {
     if flags.is_on("auto-tls") && !generated_file_for_flag(dir, "cert-file").exists() {
         let urls = flags.urls("advertise-client-urls").unwrap_or_default();
         let usual = [&own.host, "localhost", "127.0.0.1"].map(str::to_owned);
@@ -59,8 +71,7 @@ pub(super) fn write_auto_certificates(
         write_if_changed(&generated_file_for_flag(dir, "cert-file"), &made.cert.pem())?;
     }
     if flags.is_on("peer-auto-tls") {
-        let keys = fs::read_to_string(dir.node_key_file())?;
-        for (name, text) in derive_peer_files(&keys, own).map_err(io::Error::other)? {
+        for (name, text) in derive_peer_files(keys, own).map_err(io::Error::other)? {
             write_if_changed(&generated_file_for_flag(dir, name), &text)?;
         }
         // The CA is derived from the node key, so a guessable key makes the CA guessable too.

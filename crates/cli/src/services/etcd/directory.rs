@@ -11,7 +11,7 @@ use paxosd_storage::{member_table, replace_private};
 use serde_yaml::Value;
 
 use super::restored::RestoredSnapshot;
-use super::{Flags, Members};
+use super::{Flags, Members, fence};
 use crate::output::exit::{Exit, Failure};
 
 /// The file that stores `Members`. It exists once a first start has completed.
@@ -40,7 +40,7 @@ pub(super) struct DataDir {
 }
 
 impl DataDir {
-    /// Returns the data directory that the flags name. Fails if an etcd has run in that directory.
+    /// Returns the data directory that the flags name.
     pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
         let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
         // The generated configuration must be UTF-8, and its absolute paths include the name of the
@@ -71,6 +71,19 @@ impl DataDir {
                 .iter()
                 .chain([&self.path])
                 .any(|dir| member_table::has_data(dir, number))
+    }
+
+    /// Whether any machine has data here, whatever its number.
+    pub(super) fn has_data_of_any_machine(&self) -> bool {
+        let has_data =
+            |dir| (1..=MachineConfig::NUMBER_MAX).any(|it| member_table::has_data(dir, it));
+        self.dir_from_env.iter().chain([&self.path]).map(PathBuf::as_path).any(has_data)
+    }
+
+    /// Returns the directory in which a first start creates the directories of the nodes.
+    pub(super) fn nodes_dir(&self, flags: &Flags) -> &Path {
+        let from_env = self.dir_from_env.as_deref().filter(|_| flags.path("data-dir").is_none());
+        from_env.unwrap_or(&self.path)
     }
 
     /// Returns the path of the file with this member's copy of the cluster's table of machines.
@@ -253,6 +266,13 @@ impl DataDir {
     ) -> Result<(), Failure> {
         let failed = |error| self.cannot_write_failure(&error);
         let own = members.own_machine_name();
+        match fence::create(&self.path) {
+            // A member that has run before must start on a full disk too.
+            Err(error) if !self.is_before_first_start() => flags.add_warning(format!(
+                "cannot create the file that keeps etcd from starting in this directory: {error}"
+            )),
+            created => created.map_err(failed)?,
+        }
         if flags.joins_existing_cluster()?
             && !self.path.join(Config::join_marker_name(&own)).exists()
         {

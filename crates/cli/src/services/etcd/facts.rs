@@ -54,6 +54,15 @@ pub(super) fn gather_start_inputs(
     Ok((directory, Order { intent, list, has_address_of_another }))
 }
 
+/// Whether this start would form a new cluster alone, with a list that the first member of a grown
+/// etcd cluster has too.
+pub(super) fn may_be_first_member_of_etcd(flags: &Flags, members: &Members, dir: &DataDir) -> bool {
+    flags.text("initial-cluster").is_some()
+        && members.is_single_member()
+        && dir.is_before_first_start()
+        && !dir.has_data(members.own_machine_number())
+}
+
 /// Determines what the data directory holds, as input for the decision whether to form, join or
 /// resume a cluster.
 fn classify_directory(members: &Members, dir: &DataDir) -> Directory {

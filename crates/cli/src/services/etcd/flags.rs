@@ -15,7 +15,7 @@ use crate::output::exit::Failure;
 
 /// The flags that select an action instead of a setting. They apply even with `--config-file`, and
 /// cannot be set by an `ETCD_*` variable.
-const ACTION_FLAGS: [&str; 2] = ["version", "print-config"];
+const ACTION_FLAGS: [&str; 3] = ["version", "print-config", "check"];
 
 /// The flags that were given, by name. A flag with an empty value is treated as absent.
 #[derive(Debug, Default, Clone)]
@@ -66,6 +66,11 @@ impl Flags {
     /// Returns whether the boolean flag `name` is set to `true`.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.text(name) == Some("true")
+    }
+
+    /// Whether the flags ask only for a report, so that no file may change and no member is called.
+    pub(super) fn only_inspects(&self) -> bool {
+        self.is_on("print-config") || self.is_on("check")
     }
 
     /// Whether `--initial-cluster-state` is `existing`. Unlike the member list, this flag applies

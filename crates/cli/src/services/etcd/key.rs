@@ -78,6 +78,14 @@ pub(super) fn ensure_node_key_file(
     Ok(())
 }
 
+/// Returns the text of the file with the shared node key. If there is no such file yet, returns the
+/// key that several members derive from `--initial-cluster-token`.
+pub(super) fn stored_or_derived_keys(dir: &DataDir, flags: &Flags) -> String {
+    fs::read_to_string(dir.node_key_file()).unwrap_or_else(|_| {
+        key_from_token(flags.text("initial-cluster-token").unwrap_or(DEFAULT_CLUSTER_TOKEN))
+    })
+}
+
 /// Whether the shared node key derives from etcd's default `--initial-cluster-token`. If no key is
 /// stored yet, the result applies to the key that a first start would store.
 pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags: &Flags) -> bool {

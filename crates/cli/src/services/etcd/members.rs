@@ -281,6 +281,20 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(usage_error)?)
     }
 
+    /// Returns the `listed` members of an etcd that is taken over, of which this one is `name`. Later
+    /// starts apply only what has changed in the flags since then.
+    pub(super) fn from_etcd(
+        name: &str,
+        listed: Vec<(&str, Url)>,
+        flags: &Flags,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            last_given: Self::from_flags(flags).ok().map(|given| given.peer_urls),
+            last_advertised: flags.advertised_peer_url()?.map(Url::peer_address),
+            ..Self::new(name, listed)?
+        })
+    }
+
     /// Combines the members of a restored snapshot (`self`) with the members `given` by the flags.
     /// The flags are used only if they list the same names.
     fn merge_with_flags(self, given: Option<Self>, dir: &DataDir) -> Self {

@@ -5,6 +5,8 @@
 //!   directory.
 //! - `key` derives the key with which the nodes authenticate each other.
 //! - `restored` imports a directory that etcd's tools have restored from a snapshot.
+//! - `takeover` takes over a directory in which etcd has run, and `stopped` reads etcd's files.
+//!   `fence` keeps etcd from starting afterwards.
 //! - `facts` summarises all this for the core, which decides whether to form, join or resume a
 //!   cluster.
 //! - `urls` and `auto_tls` rewrite some flags. `ports` and `settings` then translate the flags into
@@ -14,6 +16,7 @@
 mod auto_tls;
 mod directory;
 mod facts;
+mod fence;
 mod flags;
 mod key;
 mod members;
@@ -21,9 +24,9 @@ mod new_flags;
 mod ports;
 mod restored;
 mod settings;
-#[cfg_attr(not(test), expect(dead_code, reason = "the takeover does not call it yet"))]
 mod stopped;
 mod table;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod urls;
@@ -38,6 +41,7 @@ use self::directory::DataDir;
 pub(crate) use self::flags::Flags;
 use self::members::Members;
 pub(crate) use self::new_flags::restored_member_flags;
+use self::takeover::Takeover;
 use crate::args::RunArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -49,7 +53,7 @@ const GENERATED_CONFIG_HEADER: &str =
     "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
 
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
-/// prints the configuration of that machine.
+/// prints the configuration of that machine. With `--check`, only says whether it could take over.
 pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     // Keep only the `PAXOSD__` variables. Others, such as PORT and NODE_ID, were set for other
     // software, and must not configure the nodes.
@@ -57,19 +61,29 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     env.retain(|name, _| name.starts_with("PAXOSD__"));
     urls::replace_port_zero(&mut flags)?;
     let dir = DataDir::of(&flags)?.with_dir_from_env(&env);
+    let env_of_takeover = env.clone();
+    let takeover = Takeover::new(&flags, &dir, &env_of_takeover);
     let mut lock = None;
-    let mut members = decide_start(&mut flags, &dir, |flags, members| {
-        if flags.is_on("print-config") {
-            // `--print-config` must not contact other members. So simulate a response from them
-            // that lets this member start with the member list in its flags.
-            return Ok(if dir.has_data(members.own_machine_number()) {
-                Peers::Silent
-            } else {
-                Peers::NoTable
-            });
+    let mut members = match (flags.only_inspects(), takeover.is_needed()?) {
+        (true, true) => takeover.preview_members(&flags)?,
+        (true, false) => decide_start(&mut flags, &dir, |_, members| {
+            // Other members must not be contacted. So simulate a response from them that lets this
+            // member start with the member list in its flags.
+            let has_data = dir.has_data(members.own_machine_number());
+            Ok(if has_data { Peers::Silent } else { Peers::NoTable })
+        })?,
+        (false, true) => {
+            lock = Some(dir.lock()?);
+            takeover.run(&mut flags)?
         }
-        request_join(flags.clone(), members, &dir, &mut lock, &env)
-    })?;
+        (false, false) => decide_start(&mut flags, &dir, |flags, members| {
+            request_join(flags.clone(), members, &dir, &mut lock, &env)
+        })?,
+    };
+    if flags.is_on("check") {
+        return takeover.check(&flags, &members);
+    }
+    let given_flags = flags.clone();
     let config = config_from_flags(&mut flags, &members, &dir, &env)?;
     dir.resolve_data_dir_variable(&mut env, &mut flags, &config, &members.own_machine_name())?;
     let text = variables::text_with_variables(&config, &env);
@@ -84,10 +98,14 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     }
     let _lock = lock.map_or_else(|| dir.lock(), Ok)?;
     let own = config.machine(&members.own_machine_name());
+    if facts::may_be_first_member_of_etcd(&flags, &members, &dir) {
+        takeover.check_not_awaited(&given_flags, &members)?;
+    }
     if let Some(line) = own.and_then(MachineConfig::line) {
         members.update_sole_member_address(line.address);
     }
     dir.write_startup_files(&members, &mut flags, &text, &env)?;
+    takeover.clean_up();
     if let Some(own) = own {
         auto_tls::write_auto_certificates(&flags, &dir, own)
             .map_err(|error| Failure::io("make a certificate", &error))?;
@@ -118,10 +136,10 @@ fn decide_start(
     match start::decide_start_querying_peers(directory, order, || query_peers(flags, &mut members))?
     {
         // A restore needs the configuration before the member has data.
-        Start::Refuse(StartRefusal::NobodyToAsk) if flags.is_on("print-config") => {}
+        Start::Refuse(StartRefusal::NobodyToAsk) if flags.only_inspects() => {}
         Start::Refuse(why) => return Err(facts::start_refusal_failure(why, &members, dir)),
         Start::Join => flags.override_value("initial-cluster-state", "existing".to_owned()),
-        Start::ResumeAndAsk if !flags.is_on("print-config") => {
+        Start::ResumeAndAsk if !flags.only_inspects() => {
             let (_, others) = Members::from_flags(flags)?.own_and_other_addresses();
             members.peers_to_ask = others.into_iter().map(|(_, address)| address).collect();
             flags.add_warning(

@@ -1,8 +1,5 @@
 //! Imports a directory that `etcdutl snapshot restore` has created, without changing any of etcd's
 //! files.
-//!
-//! A directory in which etcd has run is refused, because the files of a single member may be
-//! missing confirmed writes.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -27,15 +24,6 @@ const IMPORTED_FINGERPRINT_FILE: &str = "imported";
 /// is empty.
 const WAL_READ_BYTES_MAX: u64 = 1 << 20;
 
-/// The hint for a data directory in which etcd has run: how to move its keys to paxosd.
-const MIGRATE_FROM_ETCD_HINT: &str = "move the keys while etcd runs and nobody writes:
-    etcdctl snapshot save etcd.db
-  If etcd is gone, copy member/snap/db of the member that ran last to etcd.db.
-  Stop etcd, and move the directory away, on all members. Then, on one of them:
-    paxosd etcd FLAGS --print-config > cluster.yaml
-    paxosd restore etcd.db --config cluster.yaml --name NAME
-  Line 2 of cluster.yaml has the NAME. Start all members as a new cluster.";
-
 /// The files that `etcdutl snapshot restore` has written into a data directory.
 pub(super) struct RestoredSnapshot {
     /// The members that the restore has recorded in etcd's write-ahead log.
@@ -48,11 +36,10 @@ pub(super) struct RestoredSnapshot {
 }
 
 impl RestoredSnapshot {
-    /// Looks for a restored snapshot in `dir`. Returns `None` if `dir` has no files of etcd, and
-    /// fails if an etcd has run there.
+    /// Looks for a restored snapshot in `dir`. Returns `None` if `dir` has no files of etcd, or
+    /// if etcd has run with them.
     pub(super) fn find(dir: &Path, flags: &Flags) -> Result<Option<Self>, Failure> {
-        let wal_dir = flags.path("wal-dir");
-        let folders = [dir.join("member/wal")].into_iter().chain(wal_dir.clone());
+        let folders = [dir.join("member/wal")].into_iter().chain(flags.path("wal-dir"));
         let files = folders.flat_map(fs::read_dir).flatten().flatten().map(|it| it.path());
         let mut logs: Vec<_> = files
             .filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
@@ -68,13 +55,7 @@ impl RestoredSnapshot {
                 return Err(Failure::io(format_args!("read {}", file.display()), &error));
             }
         }
-        let is_used = ["member/snap", "member/wal"].iter().any(|folder| dir.join(folder).exists());
-        let place = is_used.then(|| dir.to_owned()).or(wal_dir.filter(|_| !logs.is_empty()));
-        let Some(place) = place else { return Ok(None) };
-        Self::from_write_ahead_log(database, &logs).map(Some).ok_or_else(|| {
-            let message = format!("{} has the data of an etcd", place.display());
-            Failure::new(Exit::Refused, message).hint(MIGRATE_FROM_ETCD_HINT)
-        })
+        Ok(Self::from_write_ahead_log(database, &logs))
     }
 
     /// Whether a restored snapshot was imported into `dir`. etcd's files may have been deleted

@@ -35,10 +35,11 @@ pub(super) struct Flag {
 const FLAG_TABLE: &[(Handling, &str)] = &[
     (
         Translated,
-        "name data-dir config-file version? print-config? initial-cluster initial-cluster-state \
-         initial-cluster-token initial-advertise-peer-urls advertise-client-urls \
-         heartbeat-interval election-timeout quota-backend-bytes max-txn-ops max-request-bytes \
-         auto-compaction-mode auto-compaction-retention log-level log-format debug? cors",
+        "name data-dir config-file version? print-config? check? initial-cluster \
+         initial-cluster-state initial-cluster-token initial-advertise-peer-urls \
+         advertise-client-urls heartbeat-interval election-timeout quota-backend-bytes \
+         max-txn-ops max-request-bytes auto-compaction-mode auto-compaction-retention log-level \
+         log-format debug? cors",
     ),
     (
         RestrictsAccess,
@@ -48,9 +49,10 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
          peer-cert-allowed-cn peer-cert-allowed-hostname tls-min-version enable-grpc-gateway? \
          auto-tls? peer-auto-tls?",
     ),
+    (Ignored("only a takeover reads it; paxosd keeps all its files in --data-dir"), "wal-dir"),
     (
         Ignored("paxosd manages its own files"),
-        "wal-dir snapshot-count max-snapshots max-wals backend-batch-interval \
+        "snapshot-count max-snapshots max-wals backend-batch-interval \
          backend-batch-limit backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes \
          compaction-batch-limit compaction-sleep-interval snapshot-catchup-entries \
          snapshot-catch-up-entries memory-mlock? unsafe-no-fsync? stop-grpc-service-on-defrag? \

@@ -1,9 +1,10 @@
 //! Requests admission to a running cluster for this machine, before any of its nodes starts. The
 //! members handle the request in `node::machines::joins`.
 
-mod ports;
+mod address_check;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -16,21 +17,21 @@ use paxosd_core::types::machines::PeerAddress;
 use paxosd_http::{Address, Tls};
 use paxosd_node::access::{self, Access};
 use paxosd_node::client::reason;
-use paxosd_node::machines::dialled;
 use paxosd_node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
+use paxosd_node::machines::{dialled, etcd_cluster_id};
 use paxosd_storage::member_table::TableEpoch;
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::ports::AddressCheckHandler;
+use self::address_check::AddressCheckHandler;
 use crate::connect::client::anonymous_client;
 use crate::connect::nodes::reports::WAITING_TO_JOIN_PREFIX;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::process::block_on;
 use crate::services::token;
+use crate::services::waiting_ports::{Wait, serve_ports_while_waiting};
 
 /// The pause between two rounds of join requests, and between the requests to two peers.
 const JOIN_REQUEST_INTERVAL: Duration = Duration::from_millis(300);
@@ -52,6 +53,10 @@ const WAIT_REASON_NOT_ADDED: &str = "the members do not know this machine yet";
 /// The hint for a join request that has failed with a certificate error.
 const AUTO_TLS_HINT: &str = "with --peer-auto-tls, copy node.key from the data directory of a \
     member, and start again";
+
+/// What to do if the cluster that this machine is told to join consists of etcd's members.
+const JOIN_ETCD_HINT: &str = "paxosd cannot join an etcd. Run this member with etcd, and then \
+    change all members to paxosd together; see docs/operate/takeover.md";
 
 /// A machine that asks a running cluster to admit it. The cluster responds with its table of
 /// machines.
@@ -94,20 +99,8 @@ impl JoiningMachine<'_> {
     ) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
         self.peers.extend(listed.filter(|peer| !self.peers.contains(peer)).collect::<Vec<_>>());
-        block_on(async {
-            // PID 1 of a container receives only the signals for which it has installed a handler.
-            let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
-                .map(|kind| signal(kind).map_err(|error| Failure::io("watch for signals", &error)));
-            let (mut terminate, mut interrupt) = (terminate?, interrupt?);
-            tokio::select! {
-                joined = Box::pin(self.retry_until_admitted_or_refused()) => {
-                    return joined.map(|verdict| verdict.into_start_input(received_table));
-                }
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-            Err(Failure::new(Exit::Unavailable, "stopped before it had joined the cluster"))
-        })
+        let joining = Box::pin(self.retry_until_admitted_or_refused());
+        Ok(block_on(Wait::JOIN.until_signal(joining))?.into_start_input(received_table))
     }
 
     /// Asks each peer once, without retrying. This is for a machine that already has data. Such a
@@ -189,8 +182,8 @@ impl JoiningMachine<'_> {
             join_secret: secret.clone(),
             node_key_file: key_file.map(PathBuf::from),
         };
-        ports::serve_ports_while_joining(config, own, &self.load_credentials()?, callback, reason)
-            .await?;
+        let access = self.load_credentials()?;
+        serve_ports_while_waiting(config, own, &access, Arc::new(callback), reason).await?;
         let name =
             if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
         Ok(JoinRequest {
@@ -241,8 +234,14 @@ impl JoiningMachine<'_> {
         let mut post = Request::new(body.into());
         *post.method_mut() = Method::POST;
         post.headers_mut().insert(CONTENT_TYPE, paxosd_http::body::JSON);
-        let reply = match anonymous_client(tls).exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await
-        {
+        let client = anonymous_client(tls);
+        let reply = match client.exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await {
+            Ok(reply)
+                if reply.status == StatusCode::NOT_FOUND
+                    && etcd_cluster_id(&client, &peer).await.is_some() =>
+            {
+                return JoinOutcome::Silent(format!("{peer} still runs etcd; {JOIN_ETCD_HINT}"));
+            }
             // The peer runs an older version, which has no route for joins.
             Ok(reply) if reply.status == StatusCode::NOT_FOUND => return JoinOutcome::NoTable,
             Ok(reply) => reply,

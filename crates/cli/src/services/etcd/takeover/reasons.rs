@@ -1,0 +1,80 @@
+//! Says why a takeover waits, and what the operator can do about it.
+
+use paxosd_core::takeover::{EtcdMember, Obstacle, Response};
+
+/// The way out of a takeover that cannot begin.
+const RESTART_ETCD: &str = "start etcd on all members again";
+
+/// Describes `obstacle` in one line. `has_peer_ca` says whether the members authenticate each other
+/// with certificates, and not with their token.
+pub(super) fn describe(obstacle: &Obstacle, has_peer_ca: bool) -> String {
+    match obstacle {
+        Obstacle::Absent(members) => {
+            let describe = |(member, response): &(EtcdMember, Option<Response>)| {
+                format!("{} {}", member.name, describe_absence(response.as_ref(), has_peer_ca))
+            };
+            let mut parts: Vec<String> = members.iter().map(describe).collect();
+            parts.sort();
+            format!(
+                "{}. All members must run paxosd at the same time; remove a lost member from etcd \
+                 first",
+                parts.join("; ")
+            )
+        }
+        Obstacle::OpenMemberChange(member) => format!(
+            "the log of {} ends in an unfinished change of the members; {RESTART_ETCD}, and stop \
+             it cleanly",
+            member.name
+        ),
+        Obstacle::NeverStarted(member) => format!(
+            "the member {:x} at {} was added to etcd, but has never started; {RESTART_ETCD}, and \
+             start or remove that member",
+            member.id,
+            member.peer_urls.join(",")
+        ),
+        Obstacle::Lagging(member) => format!(
+            "{} has missed the last changes of the members; {RESTART_ETCD}, until it has caught up",
+            member.name
+        ),
+        Obstacle::NoMajority(members) => format!(
+            "a majority of the members needs etcd's data, but these have none: {}; check their \
+             --data-dir. If the takeover has already finished there, give this member an empty \
+             directory and --initial-cluster-state existing",
+            names(members)
+        ),
+        Obstacle::HigherRevision(member) => format!(
+            "the database of {} has a higher revision than the most up-to-date log leads to, so \
+             etcd's members may differ; {RESTART_ETCD}, and compare them with `etcdctl endpoint \
+             hashkv --cluster`",
+            member.name
+        ),
+        Obstacle::Importing(member) => format!("{} imports the data", member.name),
+        Obstacle::NextStepOf(members) => format!("the next step is up to {}", names(members)),
+    }
+}
+
+/// Says what a member does instead of taking part. The text continues the member's name.
+fn describe_absence(response: Option<&Response>, has_peer_ca: bool) -> String {
+    match response {
+        None | Some(Response::WithoutLog) => "has not reported yet".to_owned(),
+        Some(Response::Silent(why)) => format!("does not respond as expected ({why})"),
+        Some(Response::Etcd) => "still runs etcd".to_owned(),
+        Some(Response::Refused) if has_peer_ca => "refuses the peer certificate of this member, \
+            which must name this member's host without a wildcard"
+            .to_owned(),
+        Some(Response::Refused) => "has another --initial-cluster-token".to_owned(),
+        Some(Response::InCluster) => "already belongs to a cluster of paxosd (if that is the \
+            right cluster, give this member an empty directory and --initial-cluster-state existing)"
+            .to_owned(),
+        Some(Response::Report(_)) => {
+            "has the directory of another member, or of another etcd cluster".to_owned()
+        }
+    }
+}
+
+/// Lists the names of `members` in alphabetical order.
+pub(super) fn names(members: &[EtcdMember]) -> String {
+    let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    names.join(", ")
+}
