@@ -28,7 +28,7 @@ use tracing::info;
 use super::etcd::{Format, demands_leader};
 use super::request::{is_linearizable, timeout_of};
 use super::routes::{ADMINISTER, Endpoint, RouteTarget};
-use super::{audit, options};
+use super::{audit, options, root_password};
 
 /// How long to wait for an update of this node's copy of the user table, in a call that must also
 /// work without a quorum. After this time, the call continues with the old copy.
@@ -63,6 +63,10 @@ pub(super) async fn admit(
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
+    if root_password::pending_reason().is_some() {
+        let port = request.extensions().get().copied();
+        Box::pin(root_password::hold_call(shared, route, port)).await?;
+    }
     let authorized = guard_receiver.borrow_and_update().authorize(needs, request);
     let mut admission = match authorized {
         Ok(admission) => admission,

@@ -12,7 +12,8 @@
 //!    websites, and `misdirected` explains a path that this port does not serve.
 //! 3. `release` rejects the call if the machine was removed from the cluster.
 //! 4. `admission` authorizes the caller. `options` and `conditions` reject options and body fields
-//!    that the call would silently ignore. `audit` writes the audit trail.
+//!    that the call would silently ignore. `audit` writes the audit trail. `root_password` holds
+//!    the call while the member enables authentication at its start.
 //! 5. `services` calls the handler. While the handler or its stream runs, `revocation` ends it if
 //!    the caller loses its permissions. `event_source` makes browsers reconnect after an error.
 //!
@@ -51,6 +52,8 @@ mod release;
 mod request;
 mod response;
 mod revocation;
+#[doc(hidden)]
+pub mod root_password;
 mod routes;
 mod separate;
 mod services;

@@ -84,6 +84,7 @@ impl Services {
                     learners: learners.clone(),
                 });
                 users = Some(UsersService::new(node(), client.clone()));
+                super::root_password::start(&shared, UsersService::new(node(), client.clone()));
                 etcd = Some(Arc::new(EtcdService::new(node(), client, gossip.clone())));
             }
             list = Some(ListService {

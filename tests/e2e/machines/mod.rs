@@ -6,6 +6,7 @@ mod archive;
 mod busy;
 mod calls;
 mod certificates;
+mod container;
 mod differences;
 mod etcd_flags;
 mod etcd_restore;

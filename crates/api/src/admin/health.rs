@@ -21,6 +21,7 @@ use serde_json::json;
 
 use super::AdminService;
 use crate::response::HttpResult;
+use crate::root_password;
 
 /// The reason that health checks give for an acceptor with an empty directory.
 const NOT_YET_A_MEMBER_REASON: &str = "\
@@ -194,12 +195,8 @@ impl AdminService {
         let is_excluded = query.get("serializable").is_some_and(|value| value == "true")
             || query.get("exclude").is_some_and(|value| value == "linearizable_read");
         let probe = QuorumProbe::of(&self.shared, &self.roles).filter(|_| !is_excluded)?;
-        Some(
-            probe
-                .fault()
-                .await
-                .map_or(HealthCheck::passed("quorum"), |why| HealthCheck::failed("quorum", why)),
-        )
+        let fault = probe.fault().await.or_else(root_password::pending_reason);
+        Some(fault.map_or(HealthCheck::passed("quorum"), |why| HealthCheck::failed("quorum", why)))
     }
 
     /// Returns the checks of this node's role, which `/health` and `/readyz` share.

@@ -4,6 +4,7 @@
 //! The modules, from the lowest to the highest:
 //!
 //! - `dev`: the directory and the control socket of a local cluster that `paxosd dev` runs.
+//! - `etcd_member`: finds the member that `paxosd etcd` runs in this container.
 //! - `credentials`: the token and the certificates that this process presents.
 //! - `config`: finds the configuration file or the URLs of the cluster.
 //! - `client`: builds clients for given nodes, and turns their errors into exit codes and hints.
@@ -13,6 +14,7 @@ pub(crate) mod client;
 pub(crate) mod config;
 pub(crate) mod credentials;
 pub(crate) mod dev;
+pub(crate) mod etcd_member;
 pub(crate) mod nodes;
 
 use std::time::Duration;

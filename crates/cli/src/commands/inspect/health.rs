@@ -15,8 +15,8 @@ use crate::connect::config::{
     host_of_colocated_node, load_config_in_effect, named_machine_and_env,
 };
 use crate::connect::credentials::load_client_tls;
-use crate::connect::dev;
 use crate::connect::nodes::{Node, NodeListSource, Nodes};
+use crate::connect::{dev, etcd_member};
 use crate::endpoint::Endpoint;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
@@ -54,7 +54,15 @@ async fn endpoints_to_check(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint
     let is_own =
         !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|name| variable(env, name).is_some());
     let urls = if is_own { None } else { given_urls(&[], args.config.as_deref(), env)? };
-    let Some(urls) = urls else { return monitor_endpoints_from_config(args, env) };
+    let Some(urls) = urls else {
+        return match monitor_endpoints_from_config(args, env) {
+            // The container may run with etcd's flags instead of a configuration file.
+            Err(failure) if !is_named && args.config.is_none() => {
+                etcd_member::find(env).await.map(|member| vec![member]).ok_or(failure)
+            }
+            found => found,
+        };
+    };
     if !is_named {
         return Ok(urls);
     }

@@ -9,6 +9,7 @@ use paxosd_config::{Env, Url, variable};
 use paxosd_node::access::NamedFile;
 use serde_yaml::Value;
 
+use super::bitnami::PASSWORD_VARIABLES;
 use super::table::{Flag, Handling};
 use super::usage_error;
 use crate::output::exit::Failure;
@@ -150,7 +151,7 @@ impl Flags {
     }
 
     fn read_env_variables(&mut self, env: &Env) -> Result<(), Failure> {
-        for key in env.keys() {
+        for key in env.keys().filter(|key| !PASSWORD_VARIABLES.contains(&key.as_str())) {
             let Some((name, value)) = key.strip_prefix("ETCD_").zip(variable(env, key)) else {
                 continue;
             };

@@ -11,9 +11,12 @@
 //!   cluster.
 //! - `urls` and `auto_tls` rewrite some flags. `ports` and `settings` then translate the flags into
 //!   settings. `variables` adds the settings that the environment overrides.
+//! - `container` prepares the start for what images expect, such as the conventions in `bitnami`.
 //! - `new_flags` generates flags for the members of a restored cluster.
 
 mod auto_tls;
+mod bitnami;
+mod container;
 mod directory;
 mod facts;
 mod fence;
@@ -55,12 +58,13 @@ const GENERATED_CONFIG_HEADER: &str =
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
 /// prints the configuration of that machine. With `--check`, only says whether it could take over.
 pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
+    urls::replace_port_zero(&mut flags)?;
+    let dir = DataDir::of(&flags)?.with_dir_from_env(env);
+    container::prepare(&mut flags, &dir, env)?;
     // Keep only the `PAXOSD__` variables. Others, such as PORT and NODE_ID, were set for other
     // software, and must not configure the nodes.
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
-    urls::replace_port_zero(&mut flags)?;
-    let dir = DataDir::of(&flags)?.with_dir_from_env(&env);
     let env_of_takeover = env.clone();
     let takeover = Takeover::new(&flags, &dir, &env_of_takeover);
     let mut lock = None;
