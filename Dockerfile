@@ -14,10 +14,16 @@
 # For a faster program, scripts/optimize.sh builds twice, and runs a cluster in between:
 #   --build-arg OPTIMIZE=yes      rustup must be able to add llvm-tools
 #
+# The target `etcd` stands in for etcd's image. It gets etcdctl and etcdutl from that image:
+#   docker build --target etcd --build-arg ETCD_IMAGE=… -t paxosd-etcd:latest .
+#
 # It keeps to what the classic builder of Docker 20.10 knows, so that every builder takes it.
 
 ARG RUST_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
+# No default: the classic builder runs the stages of the target `etcd` for the default image too,
+# and that build must not need etcd's image.
+ARG ETCD_IMAGE=
 ARG OPTIMIZE=no
 
 # Sorts what was sent. The stages below depend on the files that they copy from here, not on this
@@ -79,6 +85,38 @@ RUN set -eu; \
     install -d -m 0755 /image/etc/paxosd /image/var/lib; \
     mkdir /data
 
+FROM ${ETCD_IMAGE:-context} AS etcd-source
+
+# Picks etcd's tools in a stage with a shell, because etcd's image may have none. etcd 3.4 has no
+# etcdutl.
+FROM ${RUST_IMAGE} AS etcd-tools
+ARG ETCD_IMAGE
+COPY --from=etcd-source /usr/local/bin/ /source/
+RUN set -eu; \
+    install -d -m 0755 /image/usr/local/bin /image/var/etcd /image/var/lib/etcd; \
+    if [ -n "$ETCD_IMAGE" ]; then \
+        if [ ! -e /source/etcdctl ]; then \
+            echo "$ETCD_IMAGE has no /usr/local/bin/etcdctl; name an official image of etcd" >&2; \
+            exit 1; \
+        fi; \
+        install -m 0755 /source/etcdctl /image/usr/local/bin/; \
+        [ ! -e /source/etcdutl ] || install -m 0755 /source/etcdutl /image/usr/local/bin/; \
+    fi
+
+# Like etcd's image, it has no entry point and no health check, and it runs as root, who owns the
+# files that etcd has written. The default data directory depends on the working directory.
+FROM ${RUNTIME_IMAGE} AS etcd
+LABEL org.opencontainers.image.title="paxosd-etcd" \
+    org.opencontainers.image.description="paxosd in place of etcd, with the tools of etcd" \
+    org.opencontainers.image.licenses="MIT AND Apache-2.0"
+USER 0
+COPY --from=etcd-tools /image/ /
+COPY --from=build /image/usr/local/bin/ /usr/local/bin/
+WORKDIR /var/lib/etcd
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+# The default image. It must be the last stage.
 FROM ${RUNTIME_IMAGE}
 LABEL org.opencontainers.image.title="paxosd" \
     org.opencontainers.image.description="A Multi-Paxos consensus service: one daemon, four roles, plain HTTP" \
