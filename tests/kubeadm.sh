@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Runs paxosd with the flags, certificates and probes of kubeadm's manifest for etcd, and the API
 # server on it. Then kubeadm's phases join a second and a third member, and remove the first.
-# Needs root. All runs in namespaces of its own, and ends with this script.
+# Before that, static-pod.sh replaces a real etcd by changing the image in that manifest.
+# Needs root and Docker. All runs in namespaces of its own, and ends with this script.
 set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 if (($$ != 1)); then
+    tests/containers/static-pod.sh
     PATH=$(tests/kubernetes/tools.sh)/bin:$PATH \
         exec unshare --net --pid --mount-proc --kill-child tests/kubeadm.sh
 fi

@@ -147,7 +147,7 @@ tls:
 
 /// The containers of a Compose file under a name of their own and without ports here, where
 /// another cluster may have them. Removed with this.
-struct Project {
+pub(super) struct Project {
     name: String,
     file: TempDir,
     image: String,
@@ -155,6 +155,13 @@ struct Project {
 }
 
 impl Project {
+    /// Returns a project without a file. The caller writes the file to `path`.
+    pub(super) fn new(image: &str) -> Self {
+        let plugin = run(Command::new("docker").args(["compose", "version"])).is_ok();
+        let compose = if plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
+        Self { name: new_tag(), file: TempDir::new().unwrap(), image: image.to_owned(), compose }
+    }
+
     fn up(image: &str) -> Self {
         Self::up_with(image, &config_directory())
     }
@@ -167,10 +174,7 @@ impl Project {
     }
 
     fn start(image: &str, config: &Path, shipped: &str) -> Self {
-        let plugin = run(Command::new("docker").args(["compose", "version"])).is_ok();
-        let compose = if plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
-        let file = TempDir::new().unwrap();
-        let project = Self { name: new_tag(), file, image: image.to_owned(), compose };
+        let project = Self::new(image);
         let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join(shipped);
         let text = project.run(&shipped, &["config"]);
         let shown = |path: &Path| path.to_str().unwrap().to_owned();
@@ -185,11 +189,11 @@ impl Project {
         project
     }
 
-    fn path(&self) -> std::path::PathBuf {
+    pub(super) fn path(&self) -> std::path::PathBuf {
         self.file.path().join("compose.yaml")
     }
 
-    fn compose(&self, arguments: &[&str]) -> String {
+    pub(super) fn compose(&self, arguments: &[&str]) -> String {
         self.run(&self.path(), arguments)
     }
 

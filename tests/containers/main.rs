@@ -13,6 +13,7 @@
 mod cluster;
 mod compose;
 mod docker;
+mod etcd;
 mod faults;
 mod image;
 mod members;
