@@ -25,6 +25,8 @@ pub(crate) mod records;
 mod replay;
 pub mod request;
 mod snap;
+#[cfg(test)]
+mod tests;
 mod users;
 pub mod writer;
 

@@ -83,6 +83,15 @@ impl MemberFiles {
         name
     }
 
+    /// Commits the log up to `index`, and takes a snapshot with this v2 `store` there. The database
+    /// is replaced by an empty database at that index, with this cluster `version`.
+    pub fn take_snapshot(&mut self, term: u64, index: u64, store: Bytes, version: &str) {
+        self.state(term, index);
+        self.files.insert(FileName::Database, database(index, version, Vec::new()));
+        self.snap_file(Position { term, index }, store);
+        self.snapshot_record(Position { term, index });
+    }
+
     /// Appends a record with any `kind` and `data`, and a correct checksum.
     pub fn record(&mut self, kind: u64, data: Bytes) {
         self.checksum = crc32c::crc32c_append(self.checksum, &data);

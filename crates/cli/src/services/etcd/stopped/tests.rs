@@ -148,8 +148,9 @@ fn config() -> Config {
 
 /// Returns whether the kernel lists a lock of this process on the file.
 fn is_locked(path: &Path) -> bool {
-    let owner = format!(" {} ", std::process::id());
     let inode = format!(":{} ", fs::metadata(path).unwrap().ino());
-    let locks = fs::read_to_string("/proc/locks").unwrap();
-    locks.lines().any(|line| line.contains(&owner) && line.contains(&inode))
+    let descriptors = fs::read_dir("/proc/self/fdinfo").unwrap();
+    // Other tests may close their descriptors meanwhile.
+    let texts = descriptors.filter_map(|entry| fs::read_to_string(entry.ok()?.path()).ok());
+    texts.collect::<String>().lines().any(|line| line.starts_with("lock:") && line.contains(&inode))
 }

@@ -1,0 +1,166 @@
+//! Tests the replay of writes, leases, compactions and alarms.
+
+use paxosd_core::kv::LeaseId;
+
+use super::*;
+use crate::messages::{AlarmMember, CompactionRequest, Compare, CompareResult};
+
+#[test]
+fn each_write_that_changes_a_key_takes_one_revision() {
+    let mut member = Member::new("3.4.0");
+    member.entry(0, Bytes::new());
+    member.put("a b c");
+    member.run([
+        Operation::Delete(delete("b", "\0")),
+        Operation::Delete(delete("missing", "")),
+        Operation::Authenticate(Bytes::new()),
+        Operation::Checkpoint(Bytes::new()),
+        Operation::Range(Bytes::new()),
+        alarm(AlarmAction::Get, AlarmType::NoSpace, 0),
+        Operation::Put(PutRequest {
+            key: "new".into(),
+            ignore_value: true,
+            ..PutRequest::default()
+        }),
+        txn(vec![put_op(put("x")), nested_op(vec![put_op(put("y"))])]),
+    ]);
+    assert_eq!((&*member.keys(), member.store().revision().get()), ("a x y", 6));
+}
+
+#[test]
+fn nested_compares_see_the_state_before_the_transaction() {
+    let exists =
+        |key| Compare { key: bytes(key), result: CompareResult::Greater, ..Compare::default() };
+    let choice = |compare, then, or_else| {
+        let (success, failure) = (vec![put_op(put(then))], vec![put_op(put(or_else))]);
+        let txn = TxnRequest { compare, success, failure };
+        RequestOp { request_txn: Some(txn), ..RequestOp::default() }
+    };
+    let mut member = Member::new("3.5.0");
+    member.put("a");
+    member.run([txn(vec![
+        put_op(put("b")),
+        choice(vec![exists("a")], "has-a", "no-a"),
+        choice(vec![exists("b"), exists("a")], "has-b", "no-b"),
+    ])]);
+    assert_eq!(member.keys(), "a b has-a no-b");
+}
+
+#[test]
+fn the_limits_of_paxosd_do_not_apply() {
+    let mut member = Member::new("3.7.0");
+    let large = PutRequest { value: vec![0; 5 << 20].into(), prev_kv: true, ..put("large") };
+    member.run([Operation::Put(large.clone()), Operation::Put(large)]);
+    let puts = (0..500).map(|number| put_op(put(&number.to_string())));
+    member.run([txn(puts.chain([range_op("large", 0)]).collect())]);
+    assert_eq!((member.store().revision().get(), member.store().len()), (4, 501));
+}
+
+#[test]
+fn leases_are_granted_once_and_a_missing_lease_fails_the_whole_request() {
+    let mut member = Member::new("3.5.0");
+    member.run([
+        grant(1, 60),
+        grant(1, 70),
+        grant(2, -5),
+        grant(3, i64::MAX),
+        grant(4, 60),
+        put_with_lease("kept", 1),
+        put_with_lease("revoked", 4),
+        put_with_lease("missing", 3),
+        txn(vec![put_op(put("before")), put_op(PutRequest { lease: 3, ..put("missing") })]),
+        revoke(4),
+        revoke(4),
+    ]);
+    let store = member.store();
+    let ttls = [1, 2, 3, 4].map(|id| store.lease(LeaseId::new(id).unwrap()).map(|it| it.ttl));
+    assert_eq!((ttls, &*member.keys()), ([Some(60), Some(2), None, None], "kept"));
+}
+
+#[test]
+fn a_compaction_is_applied_unless_its_revision_is_compacted_or_in_the_future() {
+    let mut member = Member::new("3.5.0");
+    member.put("a a a a");
+    member.run([3, 2, 9, -1].map(compact));
+    assert_eq!(member.store().compacted().get(), 3);
+}
+
+#[test]
+fn a_failing_read_fails_its_transaction_unless_etcd_drops_the_read() {
+    for (version, expected) in [("3.6.0", "a outer readable"), ("3.7.0", "a readable")] {
+        for revision in [2, 99] {
+            let mut member = Member::new(version);
+            member.put("a a a");
+            member.run([
+                compact(3),
+                txn(vec![put_op(put("outer")), range_op("a", revision)]),
+                txn(vec![put_op(put("nested")), nested_op(vec![range_op("a", revision)])]),
+                txn(vec![put_op(put("readable")), nested_op(vec![range_op("a", 3)])]),
+            ]);
+            assert_eq!(member.keys(), expected, "{version}, {revision}");
+        }
+    }
+}
+
+#[test]
+fn the_alarm_nospace_rejects_puts_and_grants_until_all_members_are_cleared() {
+    let mut member = Member::new("3.5.0");
+    member.put("a b");
+    member.run([1, 2].map(|id| alarm(AlarmAction::Activate, AlarmType::NoSpace, id)));
+    let (success, failure) = (vec![delete_op(delete("b", ""))], vec![put_op(put("untaken"))]);
+    member.run([
+        Operation::Txn(TxnRequest { compare: Vec::new(), success, failure }),
+        txn(vec![delete_op(delete("a", ""))]),
+        grant(1, 60),
+        alarm(AlarmAction::Deactivate, AlarmType::NoSpace, 1),
+        Operation::Put(put("rejected")),
+        alarm(AlarmAction::Deactivate, AlarmType::NoSpace, 2),
+        Operation::Put(put("c")),
+    ]);
+    assert_eq!((&*member.keys(), member.store().has_leases()), ("b c", false));
+}
+
+#[test]
+fn a_nested_put_during_nospace_is_certain_only_in_3_4() {
+    let member = |version| {
+        let mut member = Member::new(version);
+        member.set_database(0, vec![stored_alarm(AlarmType::NoSpace)]);
+        member.run([Operation::Put(put("a")), txn(vec![nested_op(vec![put_op(put("b"))])])]);
+        member
+    };
+    assert_eq!(member("3.4.0").keys(), "b");
+    assert_eq!(member("3.5.0").inexact(), Inexact::NestedPutWithoutSpace);
+}
+
+#[test]
+fn the_alarm_corrupt_is_refused_unless_it_was_cleared_before_any_other_request() {
+    let clear = || alarm(AlarmAction::Deactivate, AlarmType::Corrupt, 5);
+    let mut member = Member::new("3.5.0");
+    member.set_database(0, vec![stored_alarm(AlarmType::Corrupt)]);
+    let mut cleared = member.clone();
+    cleared.run([clear(), Operation::Put(put("a"))]);
+    assert_eq!(cleared.keys(), "a");
+    member.put("a");
+    assert!(matches!(member.replay(), Err(StoppedError::CorruptAlarm { member_id: 5 })));
+    member.run([clear()]);
+    let reason = Inexact::DuringCorruptAlarm;
+    assert_eq!(member.replay().unwrap_err().to_string(), reason.at(1).to_string());
+}
+
+#[test]
+fn an_unknown_request_and_a_key_that_changes_twice_are_refused() {
+    let mut member = Member::new("3.5.0");
+    let mut unknown = member.clone();
+    unknown.entry(0, &b"\x62\x00"[..]);
+    assert_eq!(unknown.inexact(), Inexact::Unknown);
+    member.run([txn(vec![put_op(put("b")), delete_op(delete("a", "\0"))])]);
+    assert_eq!(member.inexact(), Inexact::KeyChangedTwice);
+}
+
+fn compact(revision: i64) -> Operation {
+    Operation::Compact(CompactionRequest { revision, physical: false })
+}
+
+fn stored_alarm(alarm: AlarmType) -> (&'static str, Pair) {
+    ("alarm", (AlarmMember { memberID: 5, alarm }.encode_to_vec().into(), Bytes::new()))
+}
