@@ -7,6 +7,9 @@ use std::{fs, io};
 
 use bytes::{Bytes, BytesMut};
 use fuzz::TARGETS;
+use fuzz::etcd_log::Part;
+use paxosd::etcd::stopped::raft::{self, ConfChange, Entry, HardState};
+use paxosd::etcd::stopped::request::{self, Caller, ClusterRequest, LoggedRequest, NewUser};
 use paxosd::etcd::{self, Snapshot, messages};
 use paxosd::kv::{
     Attach, Compare, Delete, Grant, KeyRange, LeaseId, Limits, Op, Put, Quota, Range, Relation,
@@ -51,6 +54,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
         "config" => configs(),
         "etcd_file" => etcd_files(),
         "etcd_json" => etcd_messages().into_iter().map(|(json, _)| json).collect(),
+        "etcd_log" => etcd_logs(),
         "etcd_protobuf" => etcd_streams(),
         "http_body" => bodies(),
         "wire" => frames().into_iter().chain(records()).collect(),
@@ -130,6 +134,90 @@ fn etcd_files() -> Vec<Vec<u8>> {
     // Changes of a file with a checksum are refused at once, so only the first keeps it.
     let unchecked = files.iter().map(|file| file.split_at(file.len() / 512 * 512).0.to_vec());
     unchecked.chain(files.first().cloned()).collect()
+}
+
+/// Logs of each version of etcd: with changes of the members, with writes, and with users.
+fn etcd_logs() -> Vec<Vec<u8>> {
+    let requests = |all: Vec<request::Operation>, user: &str| -> Vec<_> {
+        let caller = Some(Caller { request_id: 1, user: user.to_owned(), auth_revision: 9 });
+        let logged = |it| LoggedRequest { caller: caller.clone(), operation: Some(it) };
+        all.into_iter().map(|it| (Part::Request, logged(it).encode_to_vec())).collect()
+    };
+    let with_users = [requests(etcd_user_changes(), "root"), requests(etcd_writes(), "app")];
+    let logs = [etcd_member_changes(), requests(etcd_writes(), ""), with_users.concat()];
+    let encode = |version: u8, parts: &[(Part, Vec<u8>)]| {
+        let mut input = vec![version];
+        for (part, content) in parts {
+            let kind = Part::ALL.iter().position(|it| it == part).expect("all kinds are listed");
+            input.extend([kind, content.len()].map(|it| u8::try_from(it).expect("it is short")));
+            input.extend(content);
+        }
+        input
+    };
+    (0..4).flat_map(|version| logs.iter().map(move |parts| encode(version, parts))).collect()
+}
+
+fn etcd_member_changes() -> Vec<(Part, Vec<u8>)> {
+    let change = |kind, member_id, json: &'static str| {
+        (Part::MemberChange, ConfChange { kind, member_id, context: json.into() }.encode_to_vec())
+    };
+    let member = r#"{"1":{"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"a\"]}"}}}}"#;
+    let cluster = format!(r#"{{"Children":{{"members":{{"Children":{member}}}}}}}"#);
+    let name = ClusterRequest {
+        method: "PUT".into(),
+        path: "/0/members/1/attributes".into(),
+        value: r#"{"name":"one"}"#.into(),
+        ..ClusterRequest::default()
+    };
+    let replacement = Entry { term: 2, index: 5, ..Entry::default() };
+    vec![
+        change(raft::ADD_VOTER, 1, r#"{"peerURLs":["a"]}"#),
+        (Part::Snapshot, format!(r#"{{"Root":{{"Children":{{"0":{cluster}}}}}}}"#).into()),
+        (Part::Request, name.encode_to_vec()),
+        change(raft::ADD_LEARNER, 2, r#"{"peerURLs":["b"],"isLearner":true}"#),
+        (Part::NewFile, Vec::new()),
+        change(raft::ADD_VOTER, 2, r#"{"isPromote":true}"#),
+        change(raft::REMOVE_MEMBER, 2, ""),
+        (Part::Record, [vec![2], replacement.encode_to_vec()].concat()),
+        (Part::Record, [vec![3], HardState { term: 2, commit: 4 }.encode_to_vec()].concat()),
+        (Part::Raw, vec![16, 0, 0, 0, 0, 0, 0, 0, 8]),
+    ]
+}
+
+fn etcd_writes() -> Vec<request::Operation> {
+    use request::Operation::{Alarm, Compact, Delete, Grant, Put, Revoke, Txn};
+    let put = r#"{"request_put":{"key":"Yg==","value":"eA=="}}"#;
+    let read = r#"{"request_range":{"key":"YQ==","revision":2}}"#;
+    let nested = format!(r#"{{"compare":[{{"key":"YQ=="}}],"failure":[{put},{read}]}}"#);
+    vec![
+        Grant(from_json(r#"{"ID":7,"TTL":60}"#)),
+        Put(from_json(r#"{"key":"YQ==","value":"eA==","lease":7,"prev_kv":true}"#)),
+        Txn(from_json(&format!(r#"{{"success":[{read},{{"request_txn":{nested}}}]}}"#))),
+        Compact(from_json(r#"{"revision":3}"#)),
+        Alarm(from_json(r#"{"action":"ACTIVATE","alarm":"NOSPACE"}"#)),
+        Delete(from_json(r#"{"key":"Yg==","range_end":"Yw=="}"#)),
+        Revoke(from_json(r#"{"ID":7}"#)),
+    ]
+}
+
+fn etcd_user_changes() -> Vec<request::Operation> {
+    use request::Operation::{AddRole, AddUser, EnableAuth, GrantPermission, GrantRole};
+    let user =
+        |name: &str| NewUser { name: name.to_owned(), hash: "eA==".into(), ..NewUser::default() };
+    let permission = r#"{"permType":"READWRITE","key":"YQ==","range_end":"Yw=="}"#;
+    vec![
+        AddUser(user("root")),
+        GrantRole(from_json(r#"{"user":"root","role":"root"}"#)),
+        EnableAuth(()),
+        AddUser(user("app")),
+        AddRole(from_json(r#"{"name":"app"}"#)),
+        GrantRole(from_json(r#"{"user":"app","role":"app"}"#)),
+        GrantPermission(from_json(&format!(r#"{{"name":"app","perm":{permission}}}"#))),
+    ]
+}
+
+fn from_json<T: DeserializeOwned>(json: &str) -> T {
+    serde_json::from_str(json).expect("the seed is valid")
 }
 
 /// Messages of etcd's API, in JSON and in protobuf.

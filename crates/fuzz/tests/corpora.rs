@@ -42,6 +42,11 @@ fn etcd_json_holds_over_its_corpus() {
 }
 
 #[test]
+fn etcd_log_holds_over_its_corpus() {
+    over_corpus("etcd_log", CHANGED);
+}
+
+#[test]
 fn etcd_protobuf_holds_over_its_corpus() {
     over_corpus("etcd_protobuf", CHANGED);
 }
