@@ -110,8 +110,8 @@ pub enum Inexact {
     /// The entry cannot be decoded, or has an unknown kind of request.
     #[error("paxosd does not know its kind of request")]
     Unknown,
-    /// Patch releases of etcd check the permissions of this request differently.
-    #[error("some releases of etcd permit the request, and others deny it")]
+    /// The permission depends on etcd's patch release, or on a detail of its memory.
+    #[error("the files do not tell whether etcd permits or denies the request")]
     Permission,
     /// Patch releases of etcd differ in whether the alarm NOSPACE rejects a nested put.
     #[error("some releases of etcd reject the transaction during the alarm NOSPACE")]

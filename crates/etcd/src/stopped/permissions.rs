@@ -17,6 +17,8 @@ pub(super) struct Permissions<'a> {
     pub(super) store: &'a Store,
     /// Whether etcd checks permissions at all.
     pub(super) is_enforced: bool,
+    /// Whether to permit an empty range that etcd permits only with some shapes of its search tree.
+    pub(super) permits_doubtful_ranges: bool,
 }
 
 /// How thoroughly etcd checks a transaction.
@@ -113,7 +115,15 @@ impl Permissions<'_> {
             .filter(|it| [access, PermissionType::ReadWrite].contains(&it.permType))
             .filter(|it| has_valid_range(it))
             .map(|it| Interval::of(&it.key, &it.range_end));
-        Interval::of(key, range_end).is_covered_by(granted)
+        let wanted = Interval::of(key, range_end);
+        if wanted.first < wanted.end {
+            return wanted.is_covered_by(granted);
+        }
+        // The range is empty. etcd permits it if a permission contains its first key. But etcd's
+        // search may miss that permission if another one lies between the two ends of the range.
+        let lies_between = |it: Interval| wanted.end <= it.first && it.end <= wanted.first;
+        granted.clone().any(|it| it.first <= wanted.first && wanted.first < it.end)
+            && (self.permits_doubtful_ranges || !granted.into_iter().any(lies_between))
     }
 
     fn user(&self) -> Option<&StoredUser> {
@@ -131,7 +141,7 @@ impl Interval {
         Self { first: Bound::Key(key.to_vec()), end }
     }
 
-    /// Returns whether the `granted` intervals together contain this interval.
+    /// Returns whether the `granted` intervals together contain this nonempty interval.
     fn is_covered_by(&self, granted: impl Iterator<Item = Self>) -> bool {
         let mut overlapping: Vec<_> =
             granted.filter(|it| it.first < self.end && self.first < it.end).collect();
@@ -143,7 +153,7 @@ impl Interval {
             }
             covered_until = covered_until.max(&interval.end);
         }
-        !overlapping.is_empty() && *covered_until >= self.end
+        *covered_until >= self.end
     }
 }
 

@@ -178,7 +178,9 @@ impl Replay<'_> {
         let permissions = self.permissions(caller);
         let mut doubt = None;
         if !permissions.may_run(&txn, TxnCheck::Complete) {
-            if self.minor_version >= 7 || !permissions.may_run(&txn, TxnCheck::Shallow) {
+            let lenient = Permissions { permits_doubtful_ranges: true, ..permissions };
+            let check = if self.minor_version < 7 { TxnCheck::Shallow } else { TxnCheck::Complete };
+            if !lenient.may_run(&txn, check) {
                 return Ok(());
             }
             doubt = Some(Inexact::Permission);
@@ -305,7 +307,13 @@ impl Replay<'_> {
 
     fn permissions<'a>(&'a self, caller: &'a Caller) -> Permissions<'a> {
         let is_enforced = self.users.is_enabled && !self.skips_permissions;
-        Permissions { users: &self.users, caller, store: self.store, is_enforced }
+        Permissions {
+            users: &self.users,
+            caller,
+            store: self.store,
+            is_enforced,
+            permits_doubtful_ranges: false,
+        }
     }
 
     /// Returns whether the alarm NOSPACE is active. Without that alarm, etcd applies even a write

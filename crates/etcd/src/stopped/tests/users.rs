@@ -131,6 +131,20 @@ fn a_transaction_on_which_patch_releases_disagree_is_refused_if_it_changes_a_key
 }
 
 #[test]
+fn an_empty_range_in_a_transaction_needs_a_permission_for_its_first_key() {
+    let member = |key, range_end| {
+        let mut member = member_with_users("3.7.0");
+        member.log_in("app", AUTH_REVISION);
+        member.run([txn(vec![put_op(put("a")), delete_op(delete(key, range_end))])]);
+        member
+    };
+    assert_eq!(member("b1", "a1").keys(), "a");
+    assert_eq!(member("b", "b").keys(), "a");
+    assert_eq!(member("c1", "a1").keys(), "");
+    assert_eq!(member("b1", "0").inexact(), Inexact::Permission);
+}
+
+#[test]
 fn before_3_6_raising_nospace_suspends_the_permissions() {
     for (version, expected) in [("3.5.0", "z"), ("3.6.0", "y z")] {
         let mut member = member_with_users(version);
