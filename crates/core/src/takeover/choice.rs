@@ -150,7 +150,7 @@ impl<'a> Choice<'a> {
         self.source.log.member(id).cloned().unwrap_or_else(unlisted)
     }
 
-    /// Whether the member that has sent `report` asks the source, or a member that lists the source.
+    /// Whether the sender of `report` asks the source, or a member that lists the source.
     fn can_find_source(&self, report: &Report) -> bool {
         let lists = |one: &Report, other: &Report| one.log.member(other.log.member_id).is_some();
         self.reports.iter().any(|other| lists(report, other) && lists(other, self.source))

@@ -57,7 +57,7 @@ fn step_before_decision(own: &Report, choice: &Choice<'_>) -> Result<Step, Obsta
     if source.log.member(own.log.member_id).is_none() {
         return Ok(Step::RefuseRemoved);
     }
-    // No member is fenced before the import has succeeded. So after a refusal, etcd starts as usual.
+    // No member is fenced before the import has succeeded, so etcd still starts after a refusal.
     let Some(import) = choice.current_import() else {
         return match (is_source, own.is_fenced || !planted(Bug::FenceBeforeImport)) {
             (_, false) => Ok(Step::Fence),

@@ -47,8 +47,8 @@ impl World {
         self.note(kind, id);
     }
 
-    /// Returns the machine `id` to etcd. The operator deletes the fence if etcd's files are in place
-    /// on this machine, without looking at the other machines.
+    /// Returns the machine `id` to etcd. The operator deletes the fence if etcd's files are in
+    /// place on this machine, without looking at the other machines.
     fn roll_back(&mut self, id: u64) {
         if matches!(self.machine(id).process, Process::Etcd(_)) {
             return;

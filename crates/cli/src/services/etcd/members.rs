@@ -281,8 +281,8 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(usage_error)?)
     }
 
-    /// Returns the `listed` members of an etcd that is taken over, of which this one is `name`. Later
-    /// starts apply only what has changed in the flags since then.
+    /// Returns the `listed` members of an etcd that is taken over, of which this one is `name`.
+    /// Later starts apply only what has changed in the flags since then.
     pub(super) fn from_etcd(
         name: &str,
         listed: Vec<(&str, Url)>,

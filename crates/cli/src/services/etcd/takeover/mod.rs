@@ -149,7 +149,7 @@ impl<'a> Takeover<'a> {
         if decision.source == own_id {
             self.staging.install_import(&setup.config.node_dir(setup.node(Role::Learner)))?;
         } else {
-            // With this marker, the member never forms an empty cluster, even if the source is lost.
+            // The marker keeps the member from forming an empty cluster if the source is lost.
             dir.write_join_marker(&setup.own.name, flags).map_err(failed)?;
         }
         flags.warnings.extend(learners_warning(&decision.members));

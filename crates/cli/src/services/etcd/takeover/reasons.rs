@@ -64,7 +64,8 @@ fn describe_absence(response: Option<&Response>, has_peer_ca: bool) -> String {
             .to_owned(),
         Some(Response::Refused) => "has another --initial-cluster-token".to_owned(),
         Some(Response::InCluster) => "already belongs to a cluster of paxosd (if that is the \
-            right cluster, give this member an empty directory and --initial-cluster-state existing)"
+            right cluster, give this member an empty directory and --initial-cluster-state \
+            existing)"
             .to_owned(),
         Some(Response::Report(_)) => {
             "has the directory of another member, or of another etcd cluster".to_owned()
