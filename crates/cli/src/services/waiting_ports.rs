@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use paxosd_config::{Config, MachineConfig, Url};
 use paxosd_core::types::Role;
@@ -44,6 +45,8 @@ pub(crate) struct Wait {
     hint: &'static str,
     /// The error of a process that a signal stops while it waits.
     interruption: &'static str,
+    /// The text of `/metrics`. No node runs yet, so nothing is measured.
+    metrics: &'static str,
 }
 
 /// The one call that a waiting machine serves on its peer port.
@@ -78,6 +81,7 @@ impl Wait {
         hint: "start the other members, or correct their addresses on this machine; if no member \
                has data, restore a backup on one of them",
         interruption: "stopped before it had joined the cluster",
+        metrics: "",
     };
 
     pub(crate) const TAKEOVER: Self = Self {
@@ -86,6 +90,8 @@ impl Wait {
         field: "taking_over",
         hint: "docs/operate/takeover.md says how to go on, and how to go back to etcd",
         interruption: "stopped before it had taken over from etcd",
+        // The alerts for a missing leader, both etcd's and ours, then fire for a stuck takeover.
+        metrics: "etcd_server_has_leader 0\npaxosd_has_leader 0\n",
     };
 
     /// Runs `work` until it ends, or until SIGTERM or SIGINT arrives.
@@ -211,6 +217,13 @@ impl<R: PeerRoute> WaitingPortService<R> {
         )
     }
 
+    fn metrics_response() -> Response<Body> {
+        let mut response = Response::new(Body::full(R::WAIT.metrics));
+        let text_format = HeaderValue::from_static("text/plain; version=0.0.4");
+        response.headers_mut().insert(CONTENT_TYPE, text_format);
+        response
+    }
+
     /// Returns the message that tells callers why this machine is still waiting.
     fn wait_message(&self) -> String {
         format!("{}: {}", R::WAIT.prefix, *self.wait_reason.borrow())
@@ -223,8 +236,7 @@ impl<R: PeerRoute> Service for WaitingPortService<R> {
             // The path of a liveness probe may begin with a role, as in `/learner/livez`.
             (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health_response(Query::of(request.uri()))),
-            // No node runs yet, so there are no metrics.
-            ("/metrics", _) => Ok(Response::new(Body::empty())),
+            ("/metrics", _) => Ok(Self::metrics_response()),
             (path, Some(route)) if path == R::PATH => route.respond(&mut request).await,
             _ => Err(Problem::unavailable(R::WAIT.title, Duration::from_secs(1))
                 .member(R::WAIT.field, true)
