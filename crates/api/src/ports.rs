@@ -279,7 +279,7 @@ impl PortService {
     /// Returns whether only nodes may call this route, or `None` if the port has no such route.
     pub(super) fn is_node_only(&self, method: &Method, path: &str) -> Option<bool> {
         let RouteTarget { needs, endpoint } = *self.router.find(method, path).ok()?.endpoint;
-        Some(needs == Needs::Node || matches!(endpoint, Endpoint::Join | Endpoint::CompareEpochs))
+        Some(needs == Needs::Node || endpoint.is_open_to_machines())
     }
 
     /// Authorizes the caller of `route`, and calls the handler. `param` is the route's path

@@ -197,6 +197,7 @@ impl Services {
                 Box::pin(expect_role_service(self.members.as_ref()).compare_epochs(request))
             }
             Endpoint::TakeEpoch => Box::pin(self.admin.receive_epoch(request)),
+            Endpoint::Takeover => Box::pin(async move { self.admin.answer_takeover(&request) }),
             Endpoint::Prepare => Box::pin(async move {
                 expect_role_service(self.ballots.as_ref()).prepare(&mut request).await
             }),

@@ -12,6 +12,8 @@ pub struct RestoreNotes {
     /// The backup and the options with which the learner was restored. Empty unless the learner was
     /// still waiting for its cluster to form when it started.
     pub inputs: RestoreInputs,
+    /// Whether the learner had data at its start, restored or not.
+    pub(crate) had_data: bool,
     /// The file which records that the learner started without data after a failed restore.
     failure: Option<PathBuf>,
 }
@@ -31,7 +33,7 @@ impl RestoreNotes {
         let is_waiting = stored.is_some_and(|epoch| !epoch.has_members());
         let inputs =
             if is_waiting { restore_notes::load_inputs(node_dir) } else { RestoreInputs::new() };
-        Self { inputs, failure }
+        Self { inputs, had_data: stored.is_some(), failure }
     }
 
     /// Returns the note about a failed restore, unless the operator has deleted it.

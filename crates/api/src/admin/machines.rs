@@ -2,6 +2,7 @@
 //! table lists the machines of the cluster, and is part of each epoch.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
@@ -12,11 +13,13 @@ use paxosd_core::types::machines::Entry;
 use paxosd_http::body::{BodyLimit, json as json_response, read_json};
 use paxosd_http::tls::{Certificate, Secured};
 use paxosd_http::{Caller, Needs, Problem};
+use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::machines::calls::{CallRequest, CallResponse, address_fault, ask_leader};
 use paxosd_node::machines::epochs::{self, KnownEpoch};
 use paxosd_node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
+use paxosd_node::machines::takeover;
 use paxosd_storage::member_table::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
@@ -84,7 +87,7 @@ impl MembersService {
 
     /// Handles `POST /members/join`: responds to a machine that wants to join the cluster.
     pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_caller_is_machine(&request)?;
+        check_caller_is_machine(&self.shared, &request)?;
         let body: JoinRequest = parse_object(&read_json(&mut request, &JOIN_BODY_LIMIT).await?)?;
         check_machine_name(body.name.as_deref())?;
         Ok(json_response(StatusCode::OK, &joins::answer(&self.shared, &body).await))
@@ -94,7 +97,7 @@ impl MembersService {
     /// configurations). The caller may be a machine that this node does not list. So the route
     /// requires no permission, and this handler checks the caller itself.
     pub(crate) async fn compare_epochs(&self, mut request: Request<Incoming>) -> HttpResult {
-        let certificate = self.check_caller_is_machine(&request)?;
+        let certificate = check_caller_is_machine(&self.shared, &request)?;
         let caller = match self.shared.access.guard().admit(Needs::Node, &request) {
             Err(problem) if certificate.is_none() => return Err(problem),
             caller => caller.ok(),
@@ -112,29 +115,6 @@ impl MembersService {
         });
         Ok(json_response(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
     }
-
-    /// Rejects a caller that cannot be a paxosd machine. The machine need not be a member of the
-    /// cluster. Returns the caller's peer certificate, if it has presented one.
-    fn check_caller_is_machine(
-        &self,
-        request: &Request<Incoming>,
-    ) -> Result<Option<Arc<Certificate>>, Problem> {
-        // Only a machine whose nodes share their ports has a separate port for peers. Anywhere
-        // else, ordinary callers reach this port too, so refuse the call.
-        if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
-            return Err(Problem::not_found("Only a machine's peer port takes this call"));
-        }
-        let guard = self.shared.access.guard();
-        let secured = request.extensions().get::<Secured>();
-        let presented = secured.and_then(|secured| secured.certificate.clone());
-        match presented
-            .filter(|certificate| certificate.is_of_a_node() && guard.peers.include(certificate))
-        {
-            None if guard.needs_tls => Err(Problem::forbidden("Certificate required")
-                .detail("only machines make this call, with TLS and the certificate of a peer")),
-            certificate => Ok(certificate),
-        }
-    }
 }
 
 impl AdminService {
@@ -150,6 +130,42 @@ impl AdminService {
         }
         self.shared.take_table(epoch.epoch());
         Ok(json_response(StatusCode::OK, &json!({})))
+    }
+
+    /// Handles `POST /peer/takeover`, by which a member that is taking over from etcd asks what
+    /// this machine has.
+    pub(crate) fn answer_takeover(&self, request: &Request<Incoming>) -> HttpResult {
+        let certificate = check_caller_is_machine(&self.shared, request)?;
+        let is_node = self.shared.access.guard().admit(Needs::Node, request).is_ok();
+        let reply = takeover::answer(&self.shared, is_node, is_node || certificate.is_some());
+        let is_starting = || {
+            Problem::unavailable("Not formed", Duration::from_secs(1))
+                .detail("it reads its directory")
+        };
+        Ok(json_response(StatusCode::OK, &reply.ok_or_else(is_starting)?))
+    }
+}
+
+/// Rejects a caller that cannot be a paxosd machine. The machine need not be a member of the
+/// cluster. Returns the caller's peer certificate, if it has presented one.
+fn check_caller_is_machine(
+    shared: &Shared,
+    request: &Request<Incoming>,
+) -> Result<Option<Arc<Certificate>>, Problem> {
+    // Only a machine whose nodes share their ports has a separate port for peers. Anywhere
+    // else, ordinary callers reach this port too, so refuse the call.
+    if shared.config().sharing_machine(&shared.me.name).is_none() {
+        return Err(Problem::not_found("Only a machine's peer port takes this call"));
+    }
+    let guard = shared.access.guard();
+    let secured = request.extensions().get::<Secured>();
+    let presented = secured.and_then(|secured| secured.certificate.clone());
+    match presented
+        .filter(|certificate| certificate.is_of_a_node() && guard.peers.include(certificate))
+    {
+        None if guard.needs_tls => Err(Problem::forbidden("Certificate required")
+            .detail("only machines make this call, with TLS and the certificate of a peer")),
+        certificate => Ok(certificate),
     }
 }
 

@@ -8,7 +8,7 @@ use paxosd_core::types::Role;
 use paxosd_etcd::Rpc;
 use paxosd_http::routes::RouteError;
 use paxosd_http::{Needs, Permission, Router, duplex, link};
-use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins};
+use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins, takeover};
 
 use super::kv::Overview;
 
@@ -44,6 +44,8 @@ pub(super) enum Endpoint {
     CompareEpochs,
     /// Receives another machine's epoch (membership configuration), on a learner.
     TakeEpoch,
+    /// Responds to a member that is taking over from etcd, on a learner.
+    Takeover,
     Prepare,
     Accept,
     Learn,
@@ -239,6 +241,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
             (Method::GET, "/peer/store", Needs::Node, Endpoint::StoreSummary),
             (Method::POST, EPOCH_PATH, Needs::Node, Endpoint::TakeEpoch),
+            (Method::POST, takeover::PATH, OPEN_TO_ANYONE, Endpoint::Takeover),
         ],
         Role::Client => &[
             (Method::POST, "/send", WRITE, Endpoint::Send),
@@ -297,6 +300,12 @@ pub(super) fn build_router<'r>(
 }
 
 impl Endpoint {
+    /// Whether the callers are machines that the cluster may not know. Such a route needs no
+    /// permission, so its handler checks the caller.
+    pub(crate) const fn is_open_to_machines(self) -> bool {
+        matches!(self, Self::Join | Self::CompareEpochs | Self::Takeover)
+    }
+
     /// Returns the name of the route in metrics and in the audit trail.
     pub(super) const fn label(self) -> &'static str {
         match self {
@@ -323,6 +332,7 @@ impl Endpoint {
             Self::Join => joins::PATH,
             Self::CompareEpochs => epochs::PATH,
             Self::TakeEpoch => EPOCH_PATH,
+            Self::Takeover => takeover::PATH,
             Self::Prepare => "/prepare",
             Self::Accept => "/accept",
             Self::Learn => "/learn",

@@ -67,6 +67,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /members/join", ""),
     ("POST /members/epoch", ""),
     ("POST /peer/epoch", "node"),
+    ("POST /peer/takeover", ""),
     ("POST /prepare", "administer"),
     ("POST /accept", "administer"),
     ("POST /learn", "administer"),

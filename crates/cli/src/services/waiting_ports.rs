@@ -1,5 +1,5 @@
 //! Serves the ports of a machine whose nodes do not run yet, because it waits to join a cluster or
-//! to take over from etcd. It responds to health probes, and to one call from its peers. Without a
+//! to take over from etcd. It responds to health probes, and to calls from its peers. Without a
 //! response to its liveness probe, Kubernetes would kill the waiting process.
 
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use paxosd_config::{Config, MachineConfig, Url};
 use paxosd_core::types::Role;
+use paxosd_http::access::SeparatePort;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{self, Address, Body, Listener, Problem, Query, ServerLimits, Service, Tls};
 use paxosd_node::access::Access;
@@ -40,7 +41,7 @@ pub(crate) struct Wait {
     /// The text that precedes the current reason for the wait.
     prefix: &'static str,
     /// The name of a field of the error response that is `true`. Programs recognize the wait by it.
-    pub(crate) field: &'static str,
+    field: &'static str,
     /// The hint of the error response.
     hint: &'static str,
     /// The error of a process that a signal stops while it waits.
@@ -49,14 +50,14 @@ pub(crate) struct Wait {
     metrics: &'static str,
 }
 
-/// The one call that a waiting machine serves on its peer port.
+/// The calls that a waiting machine serves on its peer port.
 pub(crate) trait PeerRoute: Send + Sync + 'static {
-    /// The path of the call.
-    const PATH: &str;
+    /// The paths of the calls.
+    const PATHS: &[&str];
     /// What the machine waits for.
     const WAIT: Wait;
 
-    /// Handles a request for `PATH`.
+    /// Handles a request for one of `PATHS`.
     fn respond(
         &self,
         request: &mut Request<Incoming>,
@@ -69,7 +70,7 @@ struct WaitingPortService<R> {
     tls: Tls,
     /// Why the machine still waits.
     wait_reason: watch::Receiver<String>,
-    /// Handles the call from peers. It is set only on the peer port.
+    /// Handles the calls from peers. It is set only on the peer port.
     peer_route: Option<Arc<R>>,
 }
 
@@ -237,7 +238,10 @@ impl<R: PeerRoute> Service for WaitingPortService<R> {
             (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health_response(Query::of(request.uri()))),
             ("/metrics", _) => Ok(Self::metrics_response()),
-            (path, Some(route)) if path == R::PATH => route.respond(&mut request).await,
+            (path, Some(route)) if R::PATHS.contains(&path) => {
+                request.extensions_mut().insert(SeparatePort::Peers);
+                route.respond(&mut request).await
+            }
             _ => Err(Problem::unavailable(R::WAIT.title, Duration::from_secs(1))
                 .member(R::WAIT.field, true)
                 .detail(self.wait_message())

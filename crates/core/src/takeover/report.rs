@@ -94,16 +94,20 @@ pub enum Response {
     Etcd,
     /// The member refuses the credentials of the member that asks.
     Refused,
-    /// The member runs paxosd and waits for a cluster to form. It never had etcd's files, or it
-    /// has finished.
+    /// The member has no data, and waits for the new cluster to form. It never had etcd's files,
+    /// or it has finished.
     WithoutLog,
+    /// The member has no data, and waits for a cluster with other members.
+    OtherMembers,
+    /// The member has data of paxosd, such as a restored snapshot, and waits for a cluster.
+    OtherData,
     /// The member belongs to a cluster of paxosd that has already formed.
     InCluster,
     /// The member takes part in a takeover.
     Report(Box<Report>),
 }
 
-/// The responses of one round of requests, by the id of the member that was asked.
+/// The latest response of each member that was asked, by member id.
 pub type Responses = BTreeMap<u64, Response>;
 
 impl EtcdLog {

@@ -7,12 +7,14 @@
 //! - `epochs` exchanges epochs with a machine to which there is no link.
 //! - `joins` admits a new machine.
 //! - `report` describes the table and pending changes for operators.
+//! - `takeover` responds to a member that is taking over from etcd.
 
 pub mod calls;
 pub(crate) mod contacts;
 pub mod epochs;
 pub mod joins;
 pub mod report;
+pub mod takeover;
 
 use std::sync::Arc;
 use std::time::Duration;

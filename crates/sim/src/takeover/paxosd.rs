@@ -12,13 +12,14 @@ use rand::RngExt as _;
 use super::raft::revision_of;
 use super::world::{Disk, NodeData, Process, World};
 
-/// One round of requests to the other members. Each request is answered at another moment.
+/// One round of requests to the other members. Each request is answered at another moment. If a
+/// response is late, the previous response of that member counts.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     /// The members that have not been asked yet.
     pending: Vec<u64>,
     responses: Responses,
-    /// The value of `World::disturbances` when the round began.
+    /// The value of `World::disturbances` before the oldest of the responses.
     disturbances: u64,
 }
 
@@ -95,6 +96,9 @@ impl World {
                 Response::Report(Box::new(machine.disk.report()))
             }
             Process::Nodes if self.served.is_some() => Response::InCluster,
+            Process::Nodes if machine.disk.nodes.as_ref().is_some_and(|it| it.writes.is_some()) => {
+                Response::OtherData
+            }
             Process::Nodes => Response::WithoutLog,
         }
     }
@@ -105,11 +109,26 @@ impl World {
         self.machine_mut(id).process = Process::TakingOver(round);
     }
 
+    /// Sometimes lets the new round of the machine `id` keep a response from its `last` round.
+    fn keep_late_response(&mut self, id: u64, last: &Round) {
+        let peer = self.any_machine();
+        let is_late = self.is_turbulent && self.rng.random_bool(0.3);
+        let Process::TakingOver(round) = &mut self.machine_mut(id).process else { return };
+        if let Some(response) = last.responses.get(&peer).filter(|_| is_late)
+            && round.pending.contains(&peer)
+        {
+            round.pending.retain(|other| *other != peer);
+            round.responses.insert(peer, response.clone());
+            round.disturbances = last.disturbances;
+        }
+    }
+
     fn take_step(&mut self, id: u64, round: &Round) {
         let own = self.machine(id).disk.report();
         let step = next_step(&own, &round.responses);
         self.check_step(id, &step, round.disturbances == self.disturbances);
         self.begin_round(id, &own, &round.responses);
+        self.keep_late_response(id, round);
         let machine = self.machine_mut(id);
         let kind = match step {
             Step::Wait(_) => return,

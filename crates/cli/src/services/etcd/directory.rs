@@ -266,7 +266,7 @@ impl DataDir {
     ) -> Result<(), Failure> {
         let failed = |error| self.cannot_write_failure(&error);
         let own = members.own_machine_name();
-        match fence::create(&self.path) {
+        match fence::create_final(&self.path) {
             // A member that has run before must start on a full disk too.
             Err(error) if !self.is_before_first_start() => flags.add_warning(format!(
                 "cannot create the file that keeps etcd from starting in this directory: {error}"

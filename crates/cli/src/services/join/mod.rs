@@ -1,7 +1,7 @@
 //! Requests admission to a running cluster for this machine, before any of its nodes starts. The
 //! members handle the request in `node::machines::joins`.
 
-mod address_check;
+mod peer_calls;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::address_check::AddressCheckHandler;
+use self::peer_calls::PeerCallHandler;
 use crate::connect::client::anonymous_client;
 use crate::connect::nodes::reports::WAITING_TO_JOIN_PREFIX;
 use crate::output;
@@ -178,12 +178,14 @@ impl JoiningMachine<'_> {
         let key_file =
             Some(&config.api.node_key_file).filter(|path| !has_number && !path.is_empty());
         let secret = token::generate_secret();
-        let callback = AddressCheckHandler {
+        let access = self.load_credentials()?;
+        let handler = PeerCallHandler {
             join_secret: secret.clone(),
             node_key_file: key_file.map(PathBuf::from),
+            awaited_cluster: (!has_number).then(|| config.cluster.name.clone()),
+            guard: access.guard(),
         };
-        let access = self.load_credentials()?;
-        serve_ports_while_waiting(config, own, &access, Arc::new(callback), reason).await?;
+        serve_ports_while_waiting(config, own, &access, Arc::new(handler), reason).await?;
         let name =
             if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
         Ok(JoinRequest {

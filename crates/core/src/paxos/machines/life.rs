@@ -258,6 +258,15 @@ impl Life {
         }
     }
 
+    /// Records that a peer, which has authenticated as a machine, is taking over an etcd that has
+    /// this machine as a member. A call before the formation is ignored; the peer keeps calling.
+    #[doc(hidden)]
+    pub fn on_takeover_peer(&mut self) {
+        if self.may_be_second_cluster() && !planted(Bug::ServeSecondCluster) {
+            self.second_cluster_check = SecondClusterCheck::Failed;
+        }
+    }
+
     /// Records that the machine has been reachable for [`SecondClusterCheck::LISTEN_TIME`]. A
     /// member that calls later still makes the check fail.
     pub fn on_listened(&mut self) {

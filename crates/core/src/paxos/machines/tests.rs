@@ -157,6 +157,21 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
 }
 
 #[test]
+fn a_takeover_of_the_other_members_stops_only_a_lone_cluster_that_began_empty() {
+    let mut lone = fixture::epoch();
+    lone.acceptors = lone.acceptors.into_iter().take(1).collect();
+    let restored = Epoch { acceptors: lone.acceptors.clone(), ..successor(&lone, &[2], 9) };
+    let refusal = |own_epoch: &Epoch| {
+        let mut life = Life::default();
+        life.on_epoch(&machine(1), own_epoch);
+        life.on_takeover_peer();
+        life.refusal()
+    };
+    assert_eq!(refusal(&lone), Some(ServiceRefusal::SecondCluster));
+    assert_eq!([refusal(&restored), refusal(&fixture::epoch())], [None; 2]);
+}
+
+#[test]
 fn a_stored_refusal_outlasts_the_listening_but_not_a_restore() {
     let mut lone = fixture::epoch();
     lone.acceptors = lone.acceptors.into_iter().take(1).collect();

@@ -18,7 +18,7 @@ const MOVED: &str = "before-paxosd";
 pub(super) struct EtcdFolders {
     /// The value of `--wal-dir`, unless that names the default folder.
     pub(super) wal_dir: Option<PathBuf>,
-    /// The folders `member/wal` and `member/snap`.
+    /// The folders `member/snap` and `member/wal`.
     in_data_dir: [PathBuf; 2],
     /// Whether the files are those of `etcdutl snapshot restore`, with which etcd has never run.
     is_restored: bool,
@@ -26,7 +26,7 @@ pub(super) struct EtcdFolders {
 
 impl EtcdFolders {
     pub(super) fn of(flags: &Flags, dir: &DataDir) -> Self {
-        let in_data_dir = ["member/wal", "member/snap"].map(|folder| dir.path().join(folder));
+        let in_data_dir = ["member/snap", "member/wal"].map(|folder| dir.path().join(folder));
         Self {
             wal_dir: flags.path("wal-dir").filter(|path| !in_data_dir.contains(path)),
             in_data_dir,
@@ -45,13 +45,16 @@ impl EtcdFolders {
         }
     }
 
-    /// Returns the folders that etcd would use.
+    /// Returns the folders in which etcd would find its files. An empty folder does not count,
+    /// because a mount point stays when its files have been moved.
     pub(super) fn in_place(&self) -> Vec<&Path> {
-        // Even an empty folder in the data directory shows that etcd has run there.
-        let is_in_use = |folder: &&PathBuf| folder.exists() && !folder.join(MOVED).exists();
-        let has_files = |folder: &&PathBuf| files_of_etcd(folder).is_ok_and(|it| !it.is_empty());
-        let usual = self.in_data_dir.iter().filter(|it| is_in_use(it) || has_files(it));
-        usual.chain(self.wal_dir.iter().filter(has_files)).map(PathBuf::as_path).collect()
+        let has_files = |folder: &&PathBuf| match files_of_etcd(folder) {
+            Ok(files) => !files.is_empty(),
+            // A folder that cannot be listed may have files.
+            Err(error) => error.kind() != ErrorKind::NotFound,
+        };
+        let folders = self.in_data_dir.iter().chain(&self.wal_dir);
+        folders.filter(has_files).map(PathBuf::as_path).collect()
     }
 
     /// Returns the folders into which a takeover has moved etcd's files.
@@ -76,10 +79,15 @@ impl EtcdFolders {
     }
 }
 
-/// Renames `folder`. If it is a mount point, moves its files instead.
+/// Renames `folder`. If it is a mount point, or in a lower layer of a container's image, moves its
+/// files instead.
 fn move_folder(folder: &Path) -> io::Result<()> {
     match fs::rename(folder, folder.with_extension(MOVED)) {
-        Err(error) if error.kind() == ErrorKind::ResourceBusy => move_files(folder),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::CrossesDevices) =>
+        {
+            move_files(folder)
+        }
         renamed => renamed.and_then(|()| sync_folder(directory_of(folder))),
     }
 }

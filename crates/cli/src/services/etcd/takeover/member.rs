@@ -108,7 +108,8 @@ impl<'a> Member<'a> {
                 Step::Import(term) => self.import(term).await?,
                 Step::Fence => {
                     let dir = self.inputs.dir;
-                    fence::create(dir.path()).map_err(|error| dir.cannot_write_failure(&error))?;
+                    fence::create_provisional(dir.path())
+                        .map_err(|error| dir.cannot_write_failure(&error))?;
                     self.report.send_modify(|report| report.is_fenced = true);
                 }
                 Step::Decide(decision) => self.store(own.import, Some(decision))?,

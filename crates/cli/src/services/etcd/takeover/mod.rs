@@ -143,7 +143,7 @@ impl<'a> Takeover<'a> {
         let failed = |error| dir.cannot_write_failure(&error);
         let members = members_of(&decision.members, own_id, flags)?;
         let setup = Setup::new(flags, &members, dir, self.env)?;
-        fence::create(dir.path()).map_err(failed)?;
+        fence::create_final(dir.path()).map_err(failed)?;
         self.folders.move_aside()?;
         key::ensure_node_key_file(dir, &members, flags).map_err(failed)?;
         if decision.source == own_id {

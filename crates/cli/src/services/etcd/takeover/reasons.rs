@@ -38,8 +38,7 @@ pub(super) fn describe(obstacle: &Obstacle, has_peer_ca: bool) -> String {
         ),
         Obstacle::NoMajority(members) => format!(
             "a majority of the members needs etcd's data, but these have none: {}; check their \
-             --data-dir. If the takeover has already finished there, give this member an empty \
-             directory and --initial-cluster-state existing",
+             --data-dir",
             names(members)
         ),
         Obstacle::HigherRevision(member) => format!(
@@ -63,9 +62,14 @@ fn describe_absence(response: Option<&Response>, has_peer_ca: bool) -> String {
             which must name this member's host without a wildcard"
             .to_owned(),
         Some(Response::Refused) => "has another --initial-cluster-token".to_owned(),
-        Some(Response::InCluster) => "already belongs to a cluster of paxosd (if that is the \
-            right cluster, give this member an empty directory and --initial-cluster-state \
-            existing)"
+        Some(Response::OtherMembers) => {
+            "has no data, and must list all members in --initial-cluster".to_owned()
+        }
+        Some(Response::OtherData) => "has data of paxosd or a restored snapshot, but needs etcd's \
+            own directory or an empty one"
+            .to_owned(),
+        Some(Response::InCluster) => "already runs in a cluster of paxosd, which may be a new and \
+            empty one, so keep this member's directory"
             .to_owned(),
         Some(Response::Report(_)) => {
             "has the directory of another member, or of another etcd cluster".to_owned()

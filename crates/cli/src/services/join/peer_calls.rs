@@ -1,34 +1,47 @@
-//! Responds to the member that calls a joining machine back to verify that machine's address.
+//! Responds to the calls that other machines send to a joining machine: the callback that verifies
+//! its address, and the request of a member that is taking over from etcd.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_http::body::{json as json_response, parse_json, read_json};
-use paxosd_http::{Body, BodyLimit, Problem};
+use paxosd_http::{Body, BodyLimit, Guard, Needs, Problem};
 use paxosd_node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
+use paxosd_node::machines::takeover::{PATH_AT_MACHINE, TakeoverReply};
 use paxosd_storage::replace_private;
 
 use super::JOIN_REQUEST_INTERVAL;
 use crate::services::waiting_ports::{PeerRoute, Wait};
 
-/// Handles the callback from a cluster member, which verifies that the join request really came
-/// from this machine's address.
-pub(super) struct AddressCheckHandler {
+/// Handles the calls at the peer port of a joining machine.
+pub(super) struct PeerCallHandler {
     /// The random secret in this machine's join request.
     pub(super) join_secret: String,
     /// Where to store the shared key with which nodes authenticate each other, if the cluster sends
     /// it.
     pub(super) node_key_file: Option<PathBuf>,
+    /// The name of the cluster that this machine's member list gives. `None` if the machine already
+    /// belongs to a cluster.
+    pub(super) awaited_cluster: Option<String>,
+    /// Decides which callers this machine's nodes will accept.
+    pub(super) guard: Arc<Guard>,
 }
 
-impl PeerRoute for AddressCheckHandler {
-    const PATH: &str = CHECK_PATH;
+impl PeerRoute for PeerCallHandler {
+    const PATHS: &[&str] = &[CHECK_PATH, PATH_AT_MACHINE];
     const WAIT: Wait = Wait::JOIN;
 
-    /// Responds with a proof that this machine knows `join_secret`. For a `POST`, first stores the
-    /// node key that the request delivers.
+    /// Responds to the callback with a proof that this machine knows `join_secret`. For a `POST`,
+    /// first stores the node key that the request delivers.
     async fn respond(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
+        if request.uri().path() == PATH_AT_MACHINE {
+            let accepts_caller = self.guard.admit(Needs::Node, request).is_ok();
+            let empty = |cluster| TakeoverReply::Empty { cluster, accepts_caller };
+            let reply = self.awaited_cluster.clone().map_or(TakeoverReply::InCluster, empty);
+            return Ok(json_response(StatusCode::OK, &reply));
+        }
         if request.method() == Method::POST {
             self.store_delivered_key(request).await?;
         }
@@ -36,7 +49,7 @@ impl PeerRoute for AddressCheckHandler {
     }
 }
 
-impl AddressCheckHandler {
+impl PeerCallHandler {
     /// Stores the shared node key that a cluster member delivers. The key must be on disk before
     /// the response is sent, because the cluster sends it only once.
     async fn store_delivered_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
