@@ -116,6 +116,9 @@ pub enum Inexact {
     /// Patch releases of etcd differ in whether the alarm NOSPACE rejects a nested put.
     #[error("some releases of etcd reject the transaction during the alarm NOSPACE")]
     NestedPutWithoutSpace,
+    /// Before 3.7, a read fails a transaction only on the member that has received the call.
+    #[error("a read in the transaction fails, but only some members of etcd check that read")]
+    FailingRead,
     /// The store cannot represent two versions of a key in one revision.
     #[error("the transaction may change a key twice")]
     KeyChangedTwice,

@@ -97,7 +97,13 @@ impl RaftLog {
     }
 
     pub(super) fn has_conf_change_after(&self, index: u64) -> bool {
-        self.changes_after(index).any(|(_, change)| matches!(change, ClusterChange::Members(_)))
+        self.last_conf_change() > index
+    }
+
+    /// Returns the index of the last change of the members, or 0 if the files have no such entry.
+    pub(super) fn last_conf_change(&self) -> u64 {
+        let last = self.changes.iter().rfind(|(_, it)| matches!(it, ClusterChange::Members(_)));
+        last.map_or(0, |(index, _)| *index)
     }
 
     pub(super) fn changes_after(&self, index: u64) -> impl Iterator<Item = (&u64, &ClusterChange)> {

@@ -128,7 +128,8 @@ impl Stopped {
             members: membership.members.into_values().collect(),
         };
         let has_v2_keys = membership.has_v2_keys || log.has_v2_keys;
-        let tail = Tail::new(log.tail, state, minor_version);
+        let alone_after = (summary.members.len() == 1).then(|| log.last_conf_change());
+        let tail = Tail::new(log.tail, state, minor_version, alone_after);
         Ok(Self { log: summary, database, tail, has_v2_keys })
     }
 }

@@ -45,6 +45,8 @@ pub struct Tail {
     database: DatabaseState,
     /// The minor version of the cluster.
     minor_version: u64,
+    /// The index after which the cluster has only one member, if it has only one in the end.
+    alone_after: Option<u64>,
 }
 
 /// The state of a replay in progress.
@@ -59,6 +61,8 @@ struct Replay<'a> {
     /// Before 3.6, etcd checks no permissions from the entry that raises NOSPACE until that alarm
     /// is cleared or etcd restarts.
     skips_permissions: bool,
+    /// Whether the cluster has only one member at the current entry.
+    is_alone: bool,
 }
 
 impl Tail {
@@ -66,11 +70,12 @@ impl Tail {
         mut entries: Vec<Entry>,
         mut database: DatabaseState,
         minor_version: u64,
+        alone_after: Option<u64>,
     ) -> Self {
         entries.retain(|entry| entry.index > database.consistent_index);
         // etcd begins to count the changes of users at 1.
         database.users.revision = database.users.revision.max(1);
-        Self { entries, database, minor_version }
+        Self { entries, database, minor_version, alone_after }
     }
 
     /// Returns the size of the largest request, in bytes.
@@ -94,10 +99,12 @@ impl Tail {
             compacted: compacted.unwrap_or(-1),
             minor_version: self.minor_version,
             skips_permissions: false,
+            is_alone: false,
         };
         // Continue after an error, because a later entry may raise or clear the alarm CORRUPT.
         let mut applied = Ok(());
         for entry in &self.entries {
+            replay.is_alone = self.alone_after.is_some_and(|index| index < entry.index);
             let result = replay.apply_entry(&entry.data);
             applied = applied.and(result.map_err(|reason| reason.at(entry.index)));
         }
@@ -169,16 +176,27 @@ impl Replay<'_> {
     }
 
     fn txn(&mut self, caller: &Caller, mut txn: TxnRequest) -> Result<(), Inexact> {
-        if self.minor_version < 7 {
-            // If no caller waits for the response, these versions drop the outermost reads before
-            // any check. So such a read cannot make the transaction fail.
-            txn.success.retain(|op| op.request_range.is_none());
-            txn.failure.retain(|op| op.request_range.is_none());
-        }
         let permissions = self.permissions(caller);
+        let lenient = Permissions { permits_doubtful_ranges: true, ..permissions };
         let mut doubt = None;
+        // Before 3.7, only the member at which the caller waits checks the outermost reads. The
+        // other members drop those reads, and apply the rest of the transaction.
+        if self.minor_version < 7
+            && let Some(reads) = take_outermost_reads(&mut txn)
+        {
+            if !permissions.may_run(&reads, TxnCheck::Complete) {
+                doubt = Some(Inexact::Permission);
+            }
+            if !lenient.may_run(&reads, TxnCheck::Complete)
+                || !self.collect_writes(reads, &mut Vec::new())?
+            {
+                if self.is_alone {
+                    return Ok(());
+                }
+                doubt = Some(Inexact::FailingRead);
+            }
+        }
         if !permissions.may_run(&txn, TxnCheck::Complete) {
-            let lenient = Permissions { permits_doubtful_ranges: true, ..permissions };
             let check = if self.minor_version < 7 { TxnCheck::Shallow } else { TxnCheck::Complete };
             if !lenient.may_run(&txn, check) {
                 return Ok(());
@@ -330,6 +348,14 @@ fn put_op(put: PutRequest) -> Result<Op, Inexact> {
 
 fn delete_op(delete: DeleteRangeRequest) -> Op {
     Op::Delete(DeleteRangeRequest { prev_kv: false, ..delete }.into())
+}
+
+/// Moves the outermost reads of `txn`, if it has any, to a transaction with the same compares.
+fn take_outermost_reads(txn: &mut TxnRequest) -> Option<TxnRequest> {
+    let [success, failure] = [&mut txn.success, &mut txn.failure]
+        .map(|branch| branch.extract_if(.., |op| op.request_range.is_some()).collect::<Vec<_>>());
+    let has_reads = !success.is_empty() || !failure.is_empty();
+    has_reads.then(|| TxnRequest { compare: txn.compare.clone(), success, failure })
 }
 
 fn operations_of(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {

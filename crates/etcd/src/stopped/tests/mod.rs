@@ -13,7 +13,7 @@ use paxosd_core::takeover::Position;
 use paxosd_core::types::Revision;
 use prost::Message as _;
 
-use super::raft::{Entry, Metadata};
+use super::raft::{ADD_VOTER, ConfChange, ENTRY_CONF_CHANGE, Entry, Metadata, REMOVE_MEMBER};
 use super::request::{Caller, LoggedRequest, Operation};
 use super::writer::{MemberFiles, database};
 use super::{Damage, FileName, Inexact, Stopped, StoppedError, UNLIMITED_QUOTA};
@@ -56,6 +56,14 @@ impl Member {
     /// Appends a put of each key.
     fn put(&mut self, keys: &str) {
         self.run(keys.split(' ').map(|key| Operation::Put(put(key))));
+    }
+
+    /// Appends a change of this `kind` for each member.
+    fn change_members(&mut self, kind: u64, ids: &[u64]) {
+        for id in ids {
+            let change = ConfChange { kind, member_id: *id, context: "{}".into() };
+            self.entry(ENTRY_CONF_CHANGE, change.encode_to_vec());
+        }
     }
 
     fn commit(&mut self) {

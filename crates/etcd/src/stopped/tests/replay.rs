@@ -86,10 +86,11 @@ fn a_compaction_is_applied_unless_its_revision_is_compacted_or_in_the_future() {
 }
 
 #[test]
-fn a_failing_read_fails_its_transaction_unless_etcd_drops_the_read() {
-    for (version, expected) in [("3.6.0", "a outer readable"), ("3.7.0", "a readable")] {
+fn a_failing_read_fails_its_transaction_on_the_only_member_and_from_3_7_on() {
+    for (version, ids) in [("3.4.0", &[1][..]), ("3.6.0", &[1]), ("3.7.0", &[1, 2])] {
         for revision in [2, 99] {
             let mut member = Member::new(version);
+            member.change_members(ADD_VOTER, ids);
             member.put("a a a");
             member.run([
                 compact(3),
@@ -97,9 +98,25 @@ fn a_failing_read_fails_its_transaction_unless_etcd_drops_the_read() {
                 txn(vec![put_op(put("nested")), nested_op(vec![range_op("a", revision)])]),
                 txn(vec![put_op(put("readable")), nested_op(vec![range_op("a", 3)])]),
             ]);
-            assert_eq!(member.keys(), expected, "{version}, {revision}");
+            assert_eq!(member.keys(), "a readable", "{version}, {revision}");
         }
     }
+}
+
+#[test]
+fn a_failing_read_beside_a_change_is_refused_if_other_members_drop_the_read() {
+    let mut member = Member::new("3.6.0");
+    member.change_members(ADD_VOTER, &[1, 2]);
+    let (success, failure) = (vec![put_op(put("a"))], vec![range_op("untaken", 99)]);
+    member.run([
+        Operation::Txn(TxnRequest { compare: Vec::new(), success, failure }),
+        txn(vec![delete_op(delete("missing", "")), range_op("a", 99)]),
+    ]);
+    assert_eq!(member.keys(), "a");
+    member.run([txn(vec![put_op(put("b")), range_op("a", 99)])]);
+    assert_eq!(member.inexact(), Inexact::FailingRead);
+    member.change_members(REMOVE_MEMBER, &[2]);
+    assert!(matches!(member.replay(), Err(StoppedError::Inexact { index: 5, .. })));
 }
 
 #[test]

@@ -97,8 +97,9 @@ fn a_revocation_by_root_with_an_old_auth_revision_is_certain_from_3_6_on() {
 
 #[test]
 fn a_transaction_needs_permissions_for_its_compares_and_both_branches() {
-    for (version, expected) in [("3.6.0", "a-read a-valid"), ("3.7.0", "a-valid")] {
+    for (version, ids) in [("3.4.0", &[1][..]), ("3.6.0", &[1]), ("3.7.0", &[1, 2])] {
         let mut member = member_with_users(version);
+        member.change_members(ADD_VOTER, ids);
         member.log_in("app", AUTH_REVISION);
         let guarded = |compared, key, failure| {
             let compare = vec![Compare { key: bytes(compared), ..Compare::default() }];
@@ -110,8 +111,17 @@ fn a_transaction_needs_permissions_for_its_compares_and_both_branches() {
             guarded("c", "a-untaken", vec![put_op(put("z"))]),
             guarded("c", "a-read", vec![range_op("z", 0)]),
         ]);
-        assert_eq!(member.keys(), expected, "{version}");
+        assert_eq!(member.keys(), "a-valid", "{version}");
     }
+}
+
+#[test]
+fn a_denied_read_beside_a_change_is_refused_if_other_members_drop_the_read() {
+    let mut member = member_with_users("3.4.0");
+    member.change_members(ADD_VOTER, &[1, 2]);
+    member.log_in("app", AUTH_REVISION);
+    member.run([txn(vec![range_op("z", 0), put_op(put("a"))])]);
+    assert_eq!(member.inexact(), Inexact::FailingRead);
 }
 
 #[test]
