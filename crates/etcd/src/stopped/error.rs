@@ -128,6 +128,12 @@ pub enum Inexact {
     /// The request was applied while the alarm CORRUPT may have been active.
     #[error("the alarm CORRUPT was active")]
     DuringCorruptAlarm,
+    /// The database of etcd 3.4 may lack an alarm only because a later entry has cleared it.
+    #[error("the files do not tell whether an alarm that was cleared later rejected the request")]
+    BeforeDisarm,
+    /// The database of etcd 3.4 may have a lease only because a later entry has granted it.
+    #[error("the files do not tell whether its lease was granted before or after the request")]
+    BeforeGrant,
     /// The entry adds a second learner.
     #[error("whether it adds a learner depends on etcd's --max-learners")]
     LearnerLimit,

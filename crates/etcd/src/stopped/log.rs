@@ -13,8 +13,9 @@ use prost::Message as _;
 use super::members::ClusterChange;
 use super::raft::{ENTRY_NORMAL, Entry, HardState, Metadata, SnapshotRecord};
 use super::records::{RecordKind, Records};
-use super::request::ClusterRequest;
+use super::request::{ClusterRequest, LoggedAlarm};
 use super::{Damage, Directory, FileName, StoppedError, wal_sequence_number};
+use crate::messages::{AlarmAction, AlarmRequest};
 
 /// How many bytes of a WAL file are read at once.
 const READ_BUFFER_BYTES: usize = 256 << 10;
@@ -32,6 +33,8 @@ pub(super) struct RaftLog {
     pub(super) tail: Vec<Entry>,
     /// The changes of the members and of the cluster's version, by the index of their entries.
     pub(super) changes: BTreeMap<u64, ClusterChange>,
+    /// The requests that raise or clear an alarm, by the index of their entries.
+    alarm_changes: BTreeMap<u64, AlarmRequest>,
     /// Whether an entry writes a key of the v2 API.
     pub(super) has_v2_keys: bool,
     /// The index at which each term begins, and that term. The log has every entry from the first
@@ -108,6 +111,11 @@ impl RaftLog {
 
     pub(super) fn changes_after(&self, index: u64) -> impl Iterator<Item = (&u64, &ClusterChange)> {
         self.changes.iter().filter(move |(at, _)| **at > index)
+    }
+
+    /// Returns the requests up to the entry at `index` that raise or clear an alarm, in order.
+    pub(super) fn alarm_changes_until(&self, index: u64) -> Vec<&AlarmRequest> {
+        self.alarm_changes.range(..=index).map(|(_, request)| request).collect()
     }
 
     /// Returns the cluster's minor version, if an entry after the last snapshot sets the version.
@@ -191,6 +199,11 @@ impl RaftLog {
             self.has_v2_keys |= is_write && request.path.starts_with(b"/1/");
             self.changes.extend(ClusterChange::of_request(request).map(|change| (index, change)));
         }
+        if let Ok(LoggedAlarm { request: Some(request) }) = LoggedAlarm::decode(&*entry.data)
+            && matches!(request.action, AlarmAction::Activate | AlarmAction::Deactivate)
+        {
+            self.alarm_changes.insert(index, request);
+        }
         if index > consistent_index {
             self.tail.push(entry);
         }
@@ -200,6 +213,7 @@ impl RaftLog {
     fn discard_from(&mut self, index: u64) {
         self.tail.truncate(self.tail.partition_point(|entry| entry.index < index));
         self.changes.split_off(&index);
+        self.alarm_changes.split_off(&index);
         self.terms.split_off(&index);
     }
 

@@ -10,10 +10,11 @@
 //! - `database` reads the small buckets of the database, and `snap` reads a `.snap` file.
 //! - `members` applies the changes of the members.
 //! - `replay` applies the tail to a store. It uses `permissions` to check each request, and `users`
-//!   to change users and roles.
+//!   to change users and roles. `ahead` handles a database that is ahead of its consistent index.
 //! - `live` copies a database to which etcd is still writing.
 //! - `writer` builds such files, for tests and fuzzing.
 
+mod ahead;
 mod database;
 mod error;
 mod live;
@@ -129,7 +130,7 @@ impl Stopped {
         };
         let has_v2_keys = membership.has_v2_keys || log.has_v2_keys;
         let alone_after = (summary.members.len() == 1).then(|| log.last_conf_change());
-        let tail = Tail::new(log.tail, state, minor_version, alone_after);
+        let tail = Tail::new(log, state, minor_version, alone_after);
         Ok(Self { log: summary, database, tail, has_v2_keys })
     }
 }

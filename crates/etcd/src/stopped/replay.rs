@@ -2,7 +2,7 @@
 //!
 //! etcd 3.4 does not save its consistent index with a lease, a compaction or an alarm, so its
 //! database may already contain such entries of the tail. etcd applies them again, and so does this
-//! module.
+//! module. See `ahead` for the effect on the other entries.
 //!
 //! The files tell the minor version of etcd, but not its patch release. Where patch releases
 //! disagree about a request, the request is applied on trial, and the replay fails if that changes
@@ -11,12 +11,14 @@
 use bytes::Bytes;
 use paxosd_core::kv::users::Table;
 use paxosd_core::kv::{
-    Compare, Grant, LeaseId, NamedQuota, Op, Put, Refusal, Request, Store, Txn, TxnLimits,
+    Attach, Compare, Grant, LeaseId, NamedQuota, Op, Put, Refusal, Request, Store, Txn, TxnLimits,
 };
 use paxosd_core::types::Revision;
 use prost::Message as _;
 
+use super::ahead::{Ahead, EXACT_INDEX_FROM};
 use super::database::{Alarms, DatabaseState};
+use super::log::RaftLog;
 use super::permissions::{Permissions, TxnCheck};
 use super::raft::Entry;
 use super::request::{Caller, ClusterRequest, LoggedRequest, Operation};
@@ -47,6 +49,7 @@ pub struct Tail {
     minor_version: u64,
     /// The index after which the cluster has only one member, if it has only one in the end.
     alone_after: Option<u64>,
+    ahead: Ahead,
 }
 
 /// The state of a replay in progress.
@@ -63,19 +66,30 @@ struct Replay<'a> {
     skips_permissions: bool,
     /// Whether the cluster has only one member at the current entry.
     is_alone: bool,
+    /// The index of the current entry.
+    index: u64,
+    /// What the database may contain of the later entries. It is `None` once a key has changed.
+    ahead: Option<&'a Ahead>,
 }
 
 impl Tail {
     pub(super) fn new(
-        mut entries: Vec<Entry>,
+        mut log: RaftLog,
         mut database: DatabaseState,
         minor_version: u64,
         alone_after: Option<u64>,
     ) -> Self {
+        let mut entries = std::mem::take(&mut log.tail);
         entries.retain(|entry| entry.index > database.consistent_index);
+        let ahead = if minor_version < EXACT_INDEX_FROM {
+            let earlier = log.alarm_changes_until(database.consistent_index);
+            Ahead::new(&entries, &earlier, &mut database.alarms)
+        } else {
+            Ahead::default()
+        };
         // etcd begins to count the changes of users at 1.
         database.users.revision = database.users.revision.max(1);
-        Self { entries, database, minor_version, alone_after }
+        Self { entries, database, minor_version, alone_after, ahead }
     }
 
     /// Returns the size of the largest request, in bytes.
@@ -100,10 +114,13 @@ impl Tail {
             minor_version: self.minor_version,
             skips_permissions: false,
             is_alone: false,
+            index: 0,
+            ahead: Some(&self.ahead),
         };
         // Continue after an error, because a later entry may raise or clear the alarm CORRUPT.
         let mut applied = Ok(());
         for entry in &self.entries {
+            replay.index = entry.index;
             replay.is_alone = self.alone_after.is_some_and(|index| index < entry.index);
             let result = replay.apply_entry(&entry.data);
             applied = applied.and(result.map_err(|reason| reason.at(entry.index)));
@@ -251,8 +268,19 @@ impl Replay<'_> {
 
     /// Applies `writes` in one revision, or not at all.
     fn write(&mut self, writes: Vec<Op>) -> Result<(), Inexact> {
+        let has_doubtful_lease = self.ahead.is_some_and(|ahead| {
+            let is_doubtful = |lease| ahead.is_lease_doubtful(self.index, lease, self.store);
+            writes.iter().any(
+                |op| matches!(op, Op::Put(Put { lease: Attach::To(id), .. }) if is_doubtful(*id)),
+            )
+        });
+        let revision_before = self.store.revision();
         let request = Request::LargeTxn(UNLIMITED_TXN, Txn::of(writes));
-        self.apply(&request, &[Refusal::KeyNotFound, Refusal::LeaseNotFound])
+        self.apply(&request, &[Refusal::KeyNotFound, Refusal::LeaseNotFound])?;
+        if has_doubtful_lease && self.store.revision() != revision_before {
+            return Err(Inexact::BeforeGrant);
+        }
+        Ok(())
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), Inexact> {
@@ -315,8 +343,15 @@ impl Replay<'_> {
 
     /// Applies `request` to the store. `shared` lists the refusals that etcd has too.
     fn apply(&mut self, request: &Request, shared: &[Refusal]) -> Result<(), Inexact> {
+        let revision_before = self.store.revision();
         match self.store.apply(request) {
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                let changes_key = self.store.revision() != revision_before;
+                let is_change = changes_key || matches!(request, Request::Grant(_));
+                let ahead = self.ahead.filter(|_| is_change);
+                self.ahead.take_if(|_| changes_key);
+                ahead.map_or(Ok(()), |ahead| ahead.check_alarms(self.index))
+            }
             Err(refusal) if shared.contains(&refusal) => Ok(()),
             Err(Refusal::DuplicateKey) => Err(Inexact::KeyChangedTwice),
             Err(_) => Err(Inexact::Unknown),

@@ -152,6 +152,13 @@ pub struct ClusterRequest {
     pub attributes: Option<MemberAttributes>,
 }
 
+/// The part of a request of the v3 API that concerns an alarm.
+#[derive(Clone, Message)]
+pub(super) struct LoggedAlarm {
+    #[prost(message, optional, tag = "10")]
+    pub(super) request: Option<AlarmRequest>,
+}
+
 /// Publishes the name of a member.
 #[derive(Clone, Message)]
 pub struct MemberAttributes {

@@ -1,6 +1,6 @@
 //! Tests the replay of writes, leases, compactions and alarms.
 
-use paxosd_core::kv::LeaseId;
+use paxosd_core::kv::{Grant, LeaseId, Request};
 
 use super::*;
 use crate::messages::{AlarmMember, CompactionRequest, Compare, CompareResult};
@@ -135,6 +135,57 @@ fn the_alarm_nospace_rejects_puts_and_grants_until_all_members_are_cleared() {
         Operation::Put(put("c")),
     ]);
     assert_eq!((&*member.keys(), member.store().has_leases()), ("b c", false));
+}
+
+#[test]
+fn an_alarm_that_the_database_of_3_4_has_already_lost_is_taken_from_the_log() {
+    let change = |action| alarm(action, AlarmType::NoSpace, 1);
+    let mut member = Member::new("3.4.0");
+    member.run([change(AlarmAction::Activate), change(AlarmAction::Get)]);
+    member.set_database(2, Vec::new());
+    member.run([Operation::Put(put("rejected")), grant(1, 60), change(AlarmAction::Deactivate)]);
+    member.put("a");
+    assert_eq!((&*member.keys(), member.store().has_leases()), ("a", false));
+
+    // The alarm was cleared before the consistent index, so clearing it again proves nothing.
+    member.set_database(5, Vec::new());
+    member.run([change(AlarmAction::Deactivate)]);
+    assert_eq!(member.keys(), "a");
+}
+
+#[test]
+fn a_change_before_an_unknown_alarm_is_cleared_is_refused_in_3_4() {
+    for kind in [AlarmType::NoSpace, AlarmType::Corrupt] {
+        let replay = |version, first| {
+            let mut member = Member::new(version);
+            member.run([first, alarm(AlarmAction::Deactivate, kind, 1), Operation::Put(put("b"))]);
+            member.replay().map(|(store, _)| store.len()).map_err(|error| error.to_string())
+        };
+        let refused = Err(Inexact::BeforeDisarm.at(1).to_string());
+        assert_eq!(replay("3.4.0", Operation::Put(put("a"))), refused);
+        assert_eq!(replay("3.4.0", grant(1, 60)), refused);
+        assert_eq!(replay("3.4.0", Operation::Delete(delete("missing", ""))), Ok(1));
+        assert_eq!(replay("3.5.0", Operation::Put(put("a"))), Ok(2));
+    }
+}
+
+#[test]
+fn a_put_with_a_lease_that_3_4_may_have_granted_later_is_refused() {
+    let replay = |version, operations: Vec<Operation>| {
+        let mut member = Member::new(version);
+        member.run(operations);
+        // The database has the lease 1, without keys.
+        let mut store = empty_store(1);
+        store.apply(&Request::Grant(Grant { lease: LeaseId::new(1).unwrap(), ttl: 60 })).unwrap();
+        let result = member.read().tail.replay(&mut store);
+        result.map(|_| store.len()).map_err(|error| error.to_string())
+    };
+    let leased = || put_with_lease("a", 1);
+    let refused = Err(Inexact::BeforeGrant.at(1).to_string());
+    assert_eq!(replay("3.4.0", vec![leased(), grant(1, 60)]), refused);
+    assert_eq!(replay("3.5.0", vec![leased(), grant(1, 60)]), Ok(1));
+    assert_eq!(replay("3.4.0", vec![grant(1, 60), leased()]), Ok(1));
+    assert_eq!(replay("3.4.0", vec![Operation::Put(put("b")), leased(), grant(1, 60)]), Ok(2));
 }
 
 #[test]
