@@ -67,6 +67,13 @@ pub enum Damage {
         /// The end of the last complete record.
         offset: u64,
     },
+    /// The last WAL file ends inside a record, and is shorter than a new file. Without damage, this
+    /// happens only if etcd is interrupted while it writes to a file that it has repaired earlier.
+    #[error("it is truncated inside its record at byte {offset}")]
+    ShortLastFile {
+        /// The end of the last complete record.
+        offset: u64,
+    },
     /// A WAL file does not continue the checksum of the file before it.
     #[error("it does not continue {previous}, so one of the two files is truncated or damaged")]
     BrokenChain {

@@ -37,6 +37,8 @@ pub(super) struct RaftLog {
     alarm_changes: BTreeMap<u64, AlarmRequest>,
     /// Whether an entry writes a key of the v2 API.
     pub(super) has_v2_keys: bool,
+    /// The last file, if it ends after a complete record and is shorter than a new file.
+    pub(super) shortened_file: Option<FileName>,
     /// The index at which each term begins, and that term. The log has every entry from the first
     /// of these indexes to `end`.
     terms: BTreeMap<u64, u64>,
@@ -74,6 +76,11 @@ impl RaftLog {
                 if records.is_torn() && Some(name) != names.last() {
                     return Err(Damage::Truncated { offset: records.offset() });
                 }
+                // An interrupted write leaves zeros, and does not shorten the file.
+                if records.is_torn() && records.is_shortened() {
+                    return Err(Damage::ShortLastFile { offset: records.offset() });
+                }
+                log.shortened_file = records.is_shortened().then(|| file_name.clone());
                 Ok(records.checksum())
             };
             let checksum = read().map_err(|damage| damage.in_file(&file_name))?;

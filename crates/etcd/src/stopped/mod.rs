@@ -88,6 +88,9 @@ pub struct Stopped {
     pub tail: Tail,
     /// Whether keys were written through etcd's v2 API. The replay leaves those keys out.
     pub has_v2_keys: bool,
+    /// The last WAL file, if it may have been truncated between two records. A file that etcd has
+    /// repaired after a crash looks the same, because etcd does not extend that file again.
+    pub shortened_file: Option<FileName>,
 }
 
 impl Stopped {
@@ -130,8 +133,9 @@ impl Stopped {
         };
         let has_v2_keys = membership.has_v2_keys || log.has_v2_keys;
         let alone_after = (summary.members.len() == 1).then(|| log.last_conf_change());
+        let shortened_file = log.shortened_file.clone();
         let tail = Tail::new(log, state, minor_version, alone_after);
-        Ok(Self { log: summary, database, tail, has_v2_keys })
+        Ok(Self { log: summary, database, tail, has_v2_keys, shortened_file })
     }
 }
 

@@ -18,6 +18,9 @@ const HEADER_BYTES: u64 = 8;
 /// The unit that a disk writes completely or not at all.
 const SECTOR_BYTES: u64 = 512;
 
+/// The length to which etcd extends each new file, even without `fallocate`.
+pub(super) const NEW_FILE_BYTES: u64 = 64_000_000;
+
 /// The most memory that is allocated for a record before it is read. A damaged length may be far
 /// larger than the file.
 const PREALLOCATED_BYTES_MAX: u64 = 2 << 20;
@@ -41,6 +44,10 @@ pub(crate) struct Records<R> {
     checksum: u32,
     /// Whether the file ends with a record that was not written completely.
     is_torn: bool,
+    /// How many bytes were read.
+    bytes_read: u64,
+    /// Whether a read has reached the end of the file.
+    is_exhausted: bool,
 }
 
 impl RecordKind {
@@ -62,7 +69,14 @@ impl<R: Read> Records<R> {
     /// Reads the first record of `file`, which has the checksum that the file continues. `previous`
     /// is the name and the last checksum of the file before it, if that file still exists.
     pub(crate) fn open(file: R, previous: Option<(&str, u32)>) -> Result<Self, Damage> {
-        let mut records = Self { file, offset: 0, checksum: 0, is_torn: false };
+        let mut records = Self {
+            file,
+            offset: 0,
+            checksum: 0,
+            is_torn: false,
+            bytes_read: 0,
+            is_exhausted: false,
+        };
         let frame = records.read_frame()?.ok_or(Damage::Truncated { offset: 0 })?;
         let first = frame.decode().filter(|record| record.kind == RecordKind::Checksum.number());
         records.checksum = first.ok_or(Damage::Record { offset: 0 })?.checksum;
@@ -105,6 +119,11 @@ impl<R: Read> Records<R> {
         self.is_torn
     }
 
+    /// Returns whether no zeros follow the records, although the file is shorter than a new file.
+    pub(super) const fn is_shortened(&self) -> bool {
+        self.is_exhausted && self.bytes_read < NEW_FILE_BYTES
+    }
+
     /// Reads the bytes of the next record. Returns `None` if the file ends before that record does.
     fn read_frame(&mut self) -> Result<Option<Frame>, Damage> {
         let header = self.read_up_to(HEADER_BYTES)?;
@@ -133,7 +152,10 @@ impl<R: Read> Records<R> {
     /// Reads `length` bytes, or fewer if the file ends earlier.
     fn read_up_to(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(to_usize(length.min(PREALLOCATED_BYTES_MAX)));
-        self.file.by_ref().take(length).read_to_end(&mut bytes)?;
+        let mut part = self.file.by_ref().take(length);
+        part.read_to_end(&mut bytes)?;
+        self.bytes_read += length - part.limit();
+        self.is_exhausted = part.limit() > 0;
         Ok(bytes)
     }
 }

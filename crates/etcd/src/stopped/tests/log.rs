@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::SavedError;
+use crate::stopped::records::{NEW_FILE_BYTES, frame_header};
 
 #[test]
 fn the_summary_has_the_ids_the_position_the_term_and_the_revision() {
@@ -40,16 +41,38 @@ fn an_entry_replaces_all_entries_from_its_index_on() {
 }
 
 #[test]
-fn a_torn_record_ends_the_last_file() {
+fn a_short_last_file_is_refused_if_it_ends_inside_a_record_and_otherwise_reported() {
     let mut member = Member::new("3.5.0");
     member.put("a");
     let intact = member.last_wal().len();
     member.run([Operation::Put(PutRequest { value: vec![1; 2000].into(), ..put("b") })]);
-    for length in intact..member.last_wal().len() {
+    for length in intact + 1..member.last_wal().len() {
         let mut cut = member.clone();
         cut.last_wal().truncate(length);
-        assert_eq!(cut.read().log.position, at(1, 1), "{length}");
+        assert!(matches!(cut.damage().1, Damage::ShortLastFile { .. }), "{length}");
     }
+    assert_eq!(member.read().shortened_file, Some(member.files.last_wal.clone()));
+    member.last_wal().resize(10_000, 0);
+    assert_eq!(member.read().shortened_file, None);
+}
+
+#[test]
+fn a_last_file_that_has_outgrown_its_first_length_may_end_inside_a_record() {
+    let mut member = Member::new("3.5.0");
+    member.put("a");
+    let mut file = vec![0; usize::try_from(NEW_FILE_BYTES).unwrap()];
+    member.last_wal().extend(frame_header(NEW_FILE_BYTES).to_le_bytes());
+    file[..member.last_wal().len()].copy_from_slice(member.last_wal());
+    *member.last_wal() = file;
+    let stopped = member.read();
+    assert_eq!((stopped.log.position, stopped.shortened_file), (at(1, 1), None));
+}
+
+#[test]
+fn a_torn_record_ends_the_last_file() {
+    let mut member = Member::new("3.5.0");
+    member.put("a");
+    member.run([Operation::Put(PutRequest { value: vec![1; 2000].into(), ..put("b") })]);
     member.put("c");
     member.last_wal().resize(10_000, 0);
     assert_eq!(member.keys(), "a b c");

@@ -68,8 +68,15 @@ impl StoppedEtcd {
         config: &Config,
         warn: &mut dyn FnMut(String),
     ) -> Result<Store, Failure> {
-        let Stopped { database, tail, has_v2_keys, .. } = &self.content;
+        let Stopped { database, tail, has_v2_keys, shortened_file, .. } = &self.content;
         let paths = self.files.paths();
+        if let Some(file) = shortened_file {
+            warn(format!(
+                "{} is shorter than etcd creates it; this is normal if etcd has repaired the file \
+                 after a crash, but if the file was truncated, the last writes are missing",
+                paths.of(file).display()
+            ));
+        }
         let path = paths.of(database);
         let import = DatabaseImport { file: &path, config, origin: Origin::StoppedMember };
         let file = self.files.open(database);
@@ -134,5 +141,12 @@ fn file_failure(path: &Path, damage: &Damage) -> Failure {
         return Failure::io(format!("read {}", path.display()), error);
     }
     let message = format!("{} cannot be taken over: {damage}", path.display());
-    with_damaged_member_hints(Failure::new(Exit::Refused, message))
+    let failure = with_damaged_member_hints(Failure::new(Exit::Refused, message));
+    if matches!(damage, Damage::ShortLastFile { .. }) {
+        return failure.append_hint(
+            "if etcd crashed while it wrote this file, or if you accept the loss of the last \
+             writes, start etcd once more and stop it with SIGTERM; etcd repairs the file",
+        );
+    }
+    failure
 }

@@ -84,6 +84,24 @@ fn a_damaged_file_is_named_with_what_to_do() {
 }
 
 #[test]
+fn a_truncated_last_wal_file_is_refused_or_gives_a_warning() {
+    let member = member_with_puts(&[("a", 100)]);
+    let dir = write_directory(&member, None);
+    let path = EtcdPaths::new(dir.path(), None).of(&member.last_wal);
+    let records = &member.files[&member.last_wal];
+    fs::write(&path, &records[..records.len() - 50]).unwrap();
+    let failure = StoppedEtcd::open(dir.path(), None).err().unwrap();
+    assert!(failure.message.contains("is truncated"), "{}", failure.message);
+    assert!(failure.hint.unwrap().contains("start etcd once more"));
+
+    fs::write(&path, records).unwrap();
+    let mut warnings = Vec::new();
+    let etcd = StoppedEtcd::open(dir.path(), None).unwrap();
+    etcd.replay(&config(), &mut |warning| warnings.push(warning)).unwrap();
+    assert!(matches!(&warnings[..], [only] if only.contains(".wal is shorter")));
+}
+
+#[test]
 fn the_quota_applies_only_to_the_result() {
     let mut config = config();
     config.keys.max_bytes = Some(4 << 20);
@@ -125,7 +143,9 @@ fn write_directory(member: &MemberFiles, wal_dir: Option<&Path>) -> TempDir {
     for (name, content) in &member.files {
         let path = EtcdPaths::new(dir.path(), wal_dir).of(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, content).unwrap();
+        // In etcd's last WAL file, zeros follow the records.
+        let zeros: &[u8] = if *name == member.last_wal { &[0; 8] } else { &[] };
+        fs::write(path, [content, zeros].concat()).unwrap();
     }
     dir
 }
