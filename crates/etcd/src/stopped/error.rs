@@ -83,7 +83,10 @@ pub enum Damage {
     /// A WAL file has another member id or cluster id than the files before it.
     #[error("it belongs to another member than the files before it")]
     OtherMember,
-    /// The WAL has no files, or lacks the file with its last snapshot or a file between others.
+    /// The directory of the WAL has no WAL files.
+    #[error("it has no files of a write-ahead log")]
+    NoWalFiles,
+    /// The WAL lacks the file with its last snapshot, or a file between others.
     #[error("a file of the write-ahead log is missing")]
     MissingWalFile,
     /// The log has no entries between its last snapshot and a later entry.

@@ -248,7 +248,10 @@ fn consecutive_names(names: Vec<String>) -> Result<Vec<String>, StoppedError> {
     let numbered = |name: String| Some((wal_sequence_number(&name)?, name));
     let mut files: Vec<_> = names.into_iter().filter_map(numbered).collect();
     files.sort();
-    if files.is_empty() || !files.is_sorted_by(|(one, _), (next, _)| next - one <= 1) {
+    if files.is_empty() {
+        return Err(Damage::NoWalFiles.in_file(&FileName::WalDirectory));
+    }
+    if !files.is_sorted_by(|(one, _), (next, _)| next - one <= 1) {
         return Err(Damage::MissingWalFile.in_file(&FileName::WalDirectory));
     }
     Ok(files.into_iter().map(|(_, name)| name).collect())

@@ -245,7 +245,7 @@ impl DatabaseImport<'_> {
 /// Adds to `failure` what an operator can do about a damaged file of a stopped etcd.
 pub(crate) fn with_damaged_member_hints(failure: Failure) -> Failure {
     failure
-        .hint(
+        .append_hint(
             "if the cluster has other members, they have the data: give this member an empty data \
              directory, and an empty --wal-dir if it has one",
         )

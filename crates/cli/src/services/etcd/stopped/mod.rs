@@ -15,7 +15,9 @@ use paxosd_config::Config;
 use paxosd_core::kv::Store;
 use paxosd_core::takeover::EtcdLog;
 use paxosd_etcd::Saved;
-use paxosd_etcd::stopped::{Damage, Directory as _, Stopped, StoppedError, UNLIMITED_QUOTA};
+use paxosd_etcd::stopped::{
+    Damage, Directory as _, FileName, Stopped, StoppedError, UNLIMITED_QUOTA,
+};
 
 use self::files::{EtcdFiles, EtcdPaths};
 use crate::output::exit::{Exit, Failure};
@@ -118,7 +120,7 @@ fn refusal(paths: &EtcdPaths, error: &StoppedError) -> Failure {
         Failure::new(Exit::Refused, message)
     };
     match error {
-        StoppedError::File { file, damage } => file_failure(&paths.of(file), damage),
+        StoppedError::File { file, damage } => file_failure(paths, file, damage),
         // etcd 3.4 records its progress in the database only when a key changes.
         StoppedError::Inexact { .. } => whole().hint(
             "start etcd once more on all members, stop its clients, write or delete any key, and \
@@ -134,14 +136,22 @@ fn refusal(paths: &EtcdPaths, error: &StoppedError) -> Failure {
 }
 
 /// Returns the failure for a file that is missing, damaged or unreadable.
-fn file_failure(path: &Path, damage: &Damage) -> Failure {
+fn file_failure(paths: &EtcdPaths, file: &FileName, damage: &Damage) -> Failure {
+    let path = paths.of(file);
     if let Damage::Io(error) = damage
         && error.kind() != ErrorKind::NotFound
     {
         return Failure::io(format!("read {}", path.display()), error);
     }
     let message = format!("{} cannot be taken over: {damage}", path.display());
-    let failure = with_damaged_member_hints(Failure::new(Exit::Refused, message));
+    let mut failure = Failure::new(Exit::Refused, message);
+    if *file == FileName::WalDirectory && matches!(damage, Damage::Io(_) | Damage::NoWalFiles) {
+        failure = failure.hint(
+            "check that --wal-dir is the same as for etcd, and that its file system is mounted; \
+             the following hints apply only if the write-ahead log is lost",
+        );
+    }
+    let failure = with_damaged_member_hints(failure);
     if matches!(damage, Damage::ShortLastFile { .. }) {
         return failure.append_hint(
             "if etcd crashed while it wrote this file, or if you accept the loss of the last \

@@ -102,6 +102,16 @@ fn a_truncated_last_wal_file_is_refused_or_gives_a_warning() {
 }
 
 #[test]
+fn the_first_hint_for_a_missing_or_empty_wal_directory_is_to_check_the_flag() {
+    let (elsewhere, empty) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = write_directory(&member_with_puts(&[]), Some(elsewhere.path()));
+    for wal_dir in [None, Some(empty.path())] {
+        let hint = StoppedEtcd::open(dir.path(), wal_dir).err().unwrap().hint.unwrap();
+        assert!(hint.starts_with("check that --wal-dir") && hint.contains("mounted"), "{hint}");
+    }
+}
+
+#[test]
 fn the_quota_applies_only_to_the_result() {
     let mut config = config();
     config.keys.max_bytes = Some(4 << 20);
