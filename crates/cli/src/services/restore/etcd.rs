@@ -247,7 +247,13 @@ pub(crate) fn with_damaged_member_hints(failure: Failure) -> Failure {
     failure
         .append_hint(
             "if the cluster has other members, they have the data: give this member an empty data \
-             directory, and an empty --wal-dir if it has one",
+             directory, and an empty --wal-dir if it has one; keep the old directories until the \
+             cluster works",
+        )
+        .append_hint(
+            "with the empty directory, list all members in --initial-cluster and set \
+             --initial-cluster-state existing; a member that lists only itself would begin an \
+             empty cluster",
         )
         .append_hint(
             "if this is the only member, restore a snapshot with `etcdutl snapshot restore`",

@@ -78,7 +78,16 @@ fn a_damaged_file_is_named_with_what_to_do() {
             let Failure { exit, message, hint, .. } = read(dir.path(), None).err().unwrap();
             assert_eq!(exit, Exit::Refused);
             assert!(message.starts_with(&format!("{} cannot", path.display())), "{message}");
-            assert!(hint.is_some_and(|it| it.contains("empty data") && it.contains("snapshot")));
+            let hint = hint.unwrap();
+            for advice in [
+                "empty data",
+                "keep the old directories",
+                "all members in --initial-cluster",
+                "--initial-cluster-state existing",
+                "snapshot",
+            ] {
+                assert!(hint.contains(advice), "{hint}");
+            }
         }
     }
 }
