@@ -16,7 +16,7 @@ use paxosd_core::kv::Store;
 use paxosd_core::takeover::EtcdLog;
 use paxosd_etcd::Saved;
 use paxosd_etcd::stopped::{
-    Damage, Directory as _, FileName, Stopped, StoppedError, UNLIMITED_QUOTA,
+    Damage, Directory as _, FileName, Inexact, Stopped, StoppedError, UNLIMITED_QUOTA,
 };
 
 use self::files::{EtcdFiles, EtcdPaths};
@@ -121,11 +121,7 @@ fn refusal(paths: &EtcdPaths, error: &StoppedError) -> Failure {
     };
     match error {
         StoppedError::File { file, damage } => file_failure(paths, file, damage),
-        // etcd 3.4 records its progress in the database only when a key changes.
-        StoppedError::Inexact { .. } => whole().hint(
-            "start etcd once more on all members, stop its clients, write or delete any key, and \
-             stop etcd cleanly with SIGTERM; its database then contains that entry",
-        ),
+        StoppedError::Inexact { reason, .. } => with_inexact_hints(whole(), *reason),
         StoppedError::CorruptAlarm { .. } => {
             whole().hint("start etcd again, replace that member, and run `etcdctl alarm disarm`")
         }
@@ -133,6 +129,21 @@ fn refusal(paths: &EtcdPaths, error: &StoppedError) -> Failure {
             whole().hint("use a newer paxosd, or restore a snapshot of etcd with `paxosd restore`")
         }
     }
+}
+
+/// Adds to `failure` what the operator can do about an entry that cannot be replayed exactly.
+fn with_inexact_hints(failure: Failure, reason: Inexact) -> Failure {
+    // etcd 3.4 records its progress in the database only when a key changes.
+    let failure = failure.hint(
+        "start etcd once more on all members, stop its clients, write or delete any key, and stop \
+         etcd cleanly with SIGTERM; its database then contains that entry",
+    );
+    if matches!(reason, Inexact::FailingRead | Inexact::BeforeDisarm | Inexact::BeforeGrant) {
+        return failure.append_hint(
+            "when etcd starts, it may apply that request even if it rejected it before",
+        );
+    }
+    failure
 }
 
 /// Returns the failure for a file that is missing, damaged or unreadable.

@@ -121,6 +121,15 @@ fn the_first_hint_for_a_missing_or_empty_wal_directory_is_to_check_the_flag() {
 }
 
 #[test]
+fn the_hints_say_when_a_restart_of_etcd_may_apply_a_rejected_request() {
+    let paths = EtcdPaths::new(Path::new("data"), None);
+    for (reason, may_apply) in [(Inexact::FailingRead, true), (Inexact::Unknown, false)] {
+        let hint = refusal(&paths, &StoppedError::Inexact { index: 1, reason }).hint.unwrap();
+        assert_eq!(hint.contains("even if it rejected it"), may_apply, "{hint}");
+    }
+}
+
+#[test]
 fn the_quota_applies_only_to_the_result() {
     let mut config = config();
     config.keys.max_bytes = Some(4 << 20);
