@@ -17,14 +17,14 @@ use crate::backups::backup_files::done;
 use crate::security::permissions::users_of_etcd::compare_users;
 
 /// One CA and one certificate for the callers' ports, and others for the peer ports.
-pub(super) const CERTIFY: &str = "for port in client peer; do
+pub(crate) const CERTIFY: &str = "for port in client peer; do
     new='openssl req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256'
     $new -subj /CN=$port-ca -keyout $port-ca.key -out $port-ca.crt
     $new -subj /CN=$port -keyout $port.key -out $port.crt -CA $port-ca.crt -CAkey $port-ca.key \
         -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
 done";
 
-pub(super) fn shell(site: &Site, script: &str) -> String {
+pub(crate) fn shell(site: &Site, script: &str) -> String {
     done(&Command::new("sh").args(["-ec", script]).current_dir(site.path("")).output().unwrap())
 }
 
@@ -171,7 +171,7 @@ fn the_state_existing_forms_no_cluster() {
 
 #[test]
 #[ignore = "needs etcd and etcdctl"]
-fn the_data_of_an_etcd_stops_the_start_and_moves_as_the_error_says() {
+fn the_data_of_an_etcd_moves_by_a_snapshot_into_a_new_directory() {
     let mut site = Site::new();
     let [member] = Member::all(&mut site, "m", "http");
     member.start_program(&mut site, Path::new("etcd"), "");
@@ -181,15 +181,11 @@ fn the_data_of_an_etcd_stops_the_start_and_moves_as_the_error_says() {
     let beside = text(&site.run(&format!("etcd {} --data-dir new", member.flags)));
     assert!(beside.contains("listen at") && !site.path("new").exists(), "{beside}");
     site.kill("m1");
-    let refused = site.run(&format!("etcd {}", member.flags));
-    assert!(!refused.status.success() && text(&refused).contains("has the data of an etcd"));
-    assert_eq!(fs::read_dir(site.path("m1.etcd")).unwrap().count(), 1);
 
     fs::rename(site.path("m1.etcd"), site.path("old")).unwrap();
     let [first, second] = ["new", "existing"].map(|state| {
-        for line in text(&refused).lines().filter_map(|it| it.trim().strip_prefix("paxosd ")) {
-            site.ok(&line.replace("FLAGS", &member.flags).replace("NAME", "m1"));
-        }
+        site.ok(&format!("etcd {} --print-config > cluster.yaml", member.flags));
+        site.ok("restore etcd.db --config cluster.yaml --name m1");
         member.start(&mut site, &format!("--initial-cluster-state {state}"));
         member.assert_has_key(&site);
         let status = Http::default().to(member.port).post("/v3/maintenance/status", &json!({}));

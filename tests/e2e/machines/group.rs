@@ -18,18 +18,18 @@ use crate::security::permissions::base64;
 use crate::support::raw;
 
 /// A cluster and its operator, who calls the first member.
-pub(super) struct Group {
-    pub(super) site: Site,
-    pub(super) members: Vec<Member>,
-    pub(super) scheme: &'static str,
+pub(crate) struct Group {
+    pub(crate) site: Site,
+    pub(crate) members: Vec<Member>,
+    pub(crate) scheme: &'static str,
     /// Where the load goes.
     ports: Arc<Mutex<Vec<u16>>>,
     /// The ports of wiped members. New ones take them, so addresses are used again.
-    pub(super) free: Vec<(u16, u16)>,
+    pub(crate) free: Vec<(u16, u16)>,
 }
 
 impl Group {
-    pub(super) fn of<const N: usize>(scheme: &'static str) -> Self {
+    pub(crate) fn of<const N: usize>(scheme: &'static str) -> Self {
         let mut site = Site::new();
         shell(&site, CERTIFY);
         let members = Member::all::<N>(&mut site, "m", scheme);
@@ -40,7 +40,7 @@ impl Group {
     }
 
     /// Three members that reach each other only through relays.
-    pub(super) fn behind(
+    pub(crate) fn behind(
         filter: impl Fn(&mut Vec<u8>, Instant) -> Duration + Send + Sync + 'static,
     ) -> (Self, [Relay; 3]) {
         let filter: Filter = Arc::new(filter);
@@ -61,7 +61,7 @@ impl Group {
     }
 
     /// The place of the member that leads.
-    pub(super) fn leader(&self) -> usize {
+    pub(crate) fn leader(&self) -> usize {
         let leads = |member: &Member| {
             let status = raw::post(member.port, "/v3/maintenance/status", "{}").json();
             status["leader"] == status["header"]["member_id"]
@@ -70,31 +70,31 @@ impl Group {
         turns.take(3000).position(leads).unwrap() % self.members.len()
     }
 
-    pub(super) fn running(site: Site, members: Vec<Member>, scheme: &'static str) -> Self {
+    pub(crate) fn running(site: Site, members: Vec<Member>, scheme: &'static str) -> Self {
         members[0].put(&site);
         let group = Self { site, members, scheme, ports: Arc::default(), free: Vec::new() };
         group.wait_until_healthy();
         group
     }
 
-    pub(super) fn url(&self, port: u16) -> String {
+    pub(crate) fn url(&self, port: u16) -> String {
         format!("{}://127.0.0.1:{port}", self.scheme)
     }
 
-    pub(super) fn ask(&self, call: &str, body: &Value) -> Value {
+    pub(crate) fn ask(&self, call: &str, body: &Value) -> Value {
         self.members[0].serving(&self.site).ask(&format!("/v3/cluster/member/{call}"), body)
     }
 
-    pub(super) fn must(&self, call: &str, body: &Value) -> Value {
+    pub(crate) fn must(&self, call: &str, body: &Value) -> Value {
         must(&self.members[0].serving(&self.site), &format!("cluster/member/{call}"), body)
     }
 
-    pub(super) fn refuses(&self, call: &str, body: &Value, why: &str) {
+    pub(crate) fn refuses(&self, call: &str, body: &Value, why: &str) {
         let answer = self.ask(call, body);
         assert!(answer["error"].as_str().is_some_and(|it| it.contains(why)), "{call}: {answer}");
     }
 
-    pub(super) fn listed(&self, member: &Member) -> Value {
+    pub(crate) fn listed(&self, member: &Member) -> Value {
         let (all, url) = (self.must("list", &json!({})), self.url(member.peer_port));
         all["members"]
             .as_array()
@@ -105,7 +105,7 @@ impl Group {
             .clone()
     }
 
-    pub(super) fn why(&self, wanted: &str) {
+    pub(crate) fn why(&self, wanted: &str) {
         let line = format!("why --url {}", self.url(self.members[0].port));
         self.site.wait_until(&line, |it| {
             it.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// A member with the flags that `etcdctl member add` prints. They have no token.
-    pub(super) fn plan(&mut self, name: &str) -> Member {
+    pub(crate) fn plan(&mut self, name: &str) -> Member {
         let ports = &mut self.site.reserved;
         let (port, peer_port) = self.free.pop().unwrap_or_else(|| (ports.take(), ports.take()));
         let all =
@@ -123,7 +123,7 @@ impl Group {
         Member::at(name.to_owned(), (self.scheme, port, peer_port), &more)
     }
 
-    pub(super) fn announce(&mut self, name: &str, is_learner: bool) -> (Member, Value) {
+    pub(crate) fn announce(&mut self, name: &str, is_learner: bool) -> (Member, Value) {
         let new = self.plan(name);
         let added = self.must(
             "add",
@@ -132,13 +132,13 @@ impl Group {
         (new, added["member"]["ID"].clone())
     }
 
-    pub(super) fn start(&mut self, member: Member) {
+    pub(crate) fn start(&mut self, member: Member) {
         member.start(&mut self.site, "");
         self.members.push(member);
     }
 
     /// Removes a member, and wipes it at once. Returns its id.
-    pub(super) fn remove(&mut self, at: usize) -> Value {
+    pub(crate) fn remove(&mut self, at: usize) -> Value {
         let id = self.listed(&self.members[at])["ID"].clone();
         self.must("remove", &json!({ "ID": id }));
         self.wipe(at);
@@ -147,12 +147,12 @@ impl Group {
         id
     }
 
-    pub(super) fn replace(&mut self, at: usize, name: &str) {
+    pub(crate) fn replace(&mut self, at: usize, name: &str) {
         self.remove(at);
         self.grow(&[name]);
     }
 
-    pub(super) fn grow(&mut self, names: &[&str]) {
+    pub(crate) fn grow(&mut self, names: &[&str]) {
         for name in names {
             let (new, _) = self.announce(name, false);
             self.start(new);
@@ -161,17 +161,17 @@ impl Group {
     }
 
     /// What `member` says when it does not start.
-    pub(super) fn refusal(&self, member: &Member, more: &str) -> String {
+    pub(crate) fn refusal(&self, member: &Member, more: &str) -> String {
         shell(&self.site, &format!("! timeout 60 ./etcd {} {more} 2>&1", member.flags))
     }
 
-    pub(super) fn start_all(&mut self) {
+    pub(crate) fn start_all(&mut self) {
         for member in &self.members {
             member.start(&mut self.site, "");
         }
     }
 
-    pub(super) fn wipe(&mut self, at: usize) {
+    pub(crate) fn wipe(&mut self, at: usize) {
         let name = &self.members[at].name;
         if self.site.running.contains_key(name) {
             self.site.kill(name);
@@ -179,14 +179,14 @@ impl Group {
         fs::remove_dir_all(self.site.path(&format!("{name}.etcd"))).unwrap();
     }
 
-    pub(super) fn stop_all(&mut self) {
+    pub(crate) fn stop_all(&mut self) {
         while let Some(name) = self.site.running.keys().next().cloned() {
             self.site.kill(&name);
         }
     }
 
     /// As `etcdctl endpoint health` does.
-    pub(super) fn wait_until_healthy(&self) {
+    pub(crate) fn wait_until_healthy(&self) {
         *self.ports.lock().unwrap() = self.members.iter().map(|it| it.port).collect();
         for member in &self.members {
             let read = || {
@@ -198,10 +198,10 @@ impl Group {
 }
 
 /// A caller that writes new keys at all members in turn, and keeps the confirmed ones.
-pub(super) struct Load(JoinHandle<BTreeSet<String>>);
+pub(crate) struct Load(JoinHandle<BTreeSet<String>>);
 
 impl Load {
-    pub(super) fn on(group: &Group) -> Self {
+    pub(crate) fn on(group: &Group) -> Self {
         let ports = Arc::downgrade(&group.ports);
         Self(thread::spawn(move || {
             let (http, mut confirmed) = (Http::default(), BTreeSet::new());
@@ -222,7 +222,7 @@ impl Load {
         }))
     }
 
-    pub(super) fn check(self, group: &Group) {
+    pub(crate) fn check(self, group: &Group) {
         group.ports.lock().unwrap().clear();
         let confirmed = self.0.join().unwrap();
         assert!(confirmed.len() > 10, "{confirmed:?}");

@@ -114,7 +114,7 @@ pub(super) fn enable(server: &Server) -> Server {
     server.log_in("root", "first").unwrap()
 }
 
-pub(super) fn must(server: &Server, call: &str, body: &Value) -> Value {
+pub(crate) fn must(server: &Server, call: &str, body: &Value) -> Value {
     let answer = server.ask(&format!("/v3/{call}"), body);
     assert!(answer["error"].is_null(), "{call}: {answer}");
     answer

@@ -14,16 +14,16 @@ const TLS_FLAGS: &str = "--cert-file client.crt --key-file client.key --peer-cer
     --peer-key-file peer.key --peer-trusted-ca-file peer-ca.crt --peer-client-cert-auth";
 
 /// A member of a cluster, with its command line.
-pub(super) struct Member {
-    pub(super) name: String,
-    pub(super) port: u16,
-    pub(super) peer_port: u16,
-    pub(super) flags: String,
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) port: u16,
+    pub(crate) peer_port: u16,
+    pub(crate) flags: String,
 }
 
 impl Member {
     /// The members of one cluster. Their names begin with `prefix`.
-    pub(super) fn all<const N: usize>(site: &mut Site, prefix: &str, scheme: &str) -> [Self; N] {
+    pub(crate) fn all<const N: usize>(site: &mut Site, prefix: &str, scheme: &str) -> [Self; N] {
         let url = |port| format!("{scheme}://127.0.0.1:{port}");
         let places: [_; N] = std::array::from_fn(|at| {
             (format!("{prefix}{}", at + 1), site.reserved.take(), site.reserved.take())
@@ -34,7 +34,7 @@ impl Member {
         places.map(|(name, port, peer_port)| Self::at(name, (scheme, port, peer_port), &more))
     }
 
-    pub(super) fn at(
+    pub(crate) fn at(
         name: String,
         (scheme, port, peer_port): (&str, u16, u16),
         more: &str,
@@ -49,7 +49,7 @@ impl Member {
     }
 
     /// Starts paxosd under the name `etcd`.
-    pub(super) fn start(&self, site: &mut Site, more: &str) {
+    pub(crate) fn start(&self, site: &mut Site, more: &str) {
         let link = site.path("etcd");
         if !link.exists() {
             symlink(env!("CARGO_BIN_EXE_paxosd"), &link).unwrap();
@@ -57,14 +57,14 @@ impl Member {
         self.start_program(site, &link, more);
     }
 
-    pub(super) fn start_program(&self, site: &mut Site, program: &Path, more: &str) {
+    pub(crate) fn start_program(&self, site: &mut Site, program: &Path, more: &str) {
         let mut command = Command::new(program);
         command.args(self.flags.split_whitespace()).args(more.split_whitespace());
         command.env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH).current_dir(site.path(""));
         site.spawn(&self.name, command.env("NOTIFY_SOCKET", site.path("systemd")));
     }
 
-    pub(super) fn server(&self, site: &Site) -> Server {
+    pub(crate) fn server(&self, site: &Site) -> Server {
         Server::trusting(
             self.port,
             self.flags.contains("https").then(|| site.path("client-ca.crt")),
@@ -72,22 +72,22 @@ impl Member {
     }
 
     /// Its server, once that answers without a login.
-    pub(super) fn serving(&self, site: &Site) -> Server {
+    pub(crate) fn serving(&self, site: &Site) -> Server {
         let server = self.server(site);
         site.wait(&format!("{} serves", self.name), || server.is_serving());
         server
     }
 
-    pub(super) fn status_of(&self, path: &str) -> Option<u16> {
+    pub(crate) fn status_of(&self, path: &str) -> Option<u16> {
         Http::default().to(self.port).get(path).ok().map(|answer| answer.status)
     }
 
-    pub(super) fn put(&self, site: &Site) {
+    pub(crate) fn put(&self, site: &Site) {
         let put = self.serving(site).ask("/v3/kv/put", &json!({ "key": "YQ==", "value": "Yg==" }));
         assert!(put["error"].is_null(), "{put}");
     }
 
-    pub(super) fn assert_has_key(&self, site: &Site) {
+    pub(crate) fn assert_has_key(&self, site: &Site) {
         let found = self.serving(site).ask("/v3/kv/range", &json!({ "key": "YQ==" }));
         assert_eq!(found["kvs"][0]["value"], "Yg==", "{found}");
     }

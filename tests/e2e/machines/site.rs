@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -17,33 +18,37 @@ use testkit::turns::Turn;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The machine of the administrator, and a directory in place of each other machine.
-pub(super) struct Site {
-    pub(super) running: BTreeMap<String, Process>,
+pub(crate) struct Site {
+    pub(crate) running: BTreeMap<String, Process>,
     dir: TempDir,
     /// The ports of each machine.
-    pub(super) port: u16,
-    pub(super) peer_port: u16,
-    pub(super) monitor_port: u16,
-    pub(super) reserved: Ports,
-    _turn: Turn,
+    pub(crate) port: u16,
+    pub(crate) peer_port: u16,
+    pub(crate) monitor_port: u16,
+    pub(crate) reserved: Ports,
+    _turn: Arc<Turn>,
 }
 
 impl Site {
-    pub(super) fn new() -> Self {
-        let turn = Turn::take();
+    pub(crate) fn new() -> Self {
+        Self::during(Arc::new(Turn::take()))
+    }
+
+    /// A site that shares its turn with the other sites of a test.
+    pub(crate) fn during(turn: Arc<Turn>) -> Self {
         let mut reserved = Ports::reserve();
         let [port, peer_port, monitor_port] = [(); 3].map(|()| reserved.take());
         let (running, dir) = (BTreeMap::new(), TempDir::new().unwrap());
         Self { running, dir, port, peer_port, monitor_port, reserved, _turn: turn }
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// Starts these machines, and then gives the configuration to those that ran before. It has
     /// relative paths, and ports that no other test uses.
-    pub(super) fn start(&mut self, machines: &[&str]) {
+    pub(crate) fn start(&mut self, machines: &[&str]) {
         let Self { port, peer_port, monitor_port, .. } = self;
         let ports =
             format!("port: {port}, peer_port: {peer_port}, monitor_port: {monitor_port}, number:");
@@ -66,7 +71,7 @@ impl Site {
     }
 
     /// Runs the machine or node `name` with the file `cluster.yaml` of `dir`.
-    pub(super) fn launch(&mut self, program: &Path, name: &str, dir: &Path) {
+    pub(crate) fn launch(&mut self, program: &Path, name: &str, dir: &Path) {
         self.replace_broken_links(dir);
         let mut command = Command::new(program);
         command.args(["run", "--config", "cluster.yaml", "--name", name]).env_clear();
@@ -86,19 +91,19 @@ impl Site {
     }
 
     /// Runs `command` as the machine `name`.
-    pub(super) fn spawn(&mut self, name: &str, command: &mut Command) {
+    pub(crate) fn spawn(&mut self, name: &str, command: &mut Command) {
         let log = self.path(&format!("{name}.log"));
         // Each start has a new log.
         fs::write(&log, "").unwrap();
         self.running.insert(name.to_owned(), Process::start(command, &log).unwrap());
     }
 
-    pub(super) fn log(&self, name: &str) -> String {
+    pub(crate) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
     }
 
     /// Waits until `what` is so.
-    pub(super) fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
+    pub(crate) fn wait(&self, what: &str, mut is_so: impl FnMut() -> bool) {
         let begin = Instant::now();
         while !is_so() {
             assert!(begin.elapsed() < TIMEOUT, "waited until {what}\n{}", self.logs());
@@ -106,16 +111,16 @@ impl Site {
         }
     }
 
-    pub(super) fn kill(&mut self, machine: &str) {
+    pub(crate) fn kill(&mut self, machine: &str) {
         self.running.remove(machine).unwrap().end(Signal::KILL);
     }
 
-    pub(super) fn signal(&self, machine: &str, signal: Signal) {
+    pub(crate) fn signal(&self, machine: &str, signal: Signal) {
         self.running[machine].signal(signal);
     }
 
     /// A command of the administrator, after the commands of the shell in `before`.
-    pub(super) fn command(&self, before: &str, line: &str) -> Command {
+    pub(crate) fn command(&self, before: &str, line: &str) -> Command {
         let env = "paxosd-cluster/admin/env";
         let script = format!(
             "[ ! -e {env} ] || . {env}; export PAXOSD_CONFIG=cluster.yaml; {before}; \
@@ -127,22 +132,22 @@ impl Site {
         shell
     }
 
-    pub(super) fn run_after(&self, before: &str, line: &str) -> Output {
+    pub(crate) fn run_after(&self, before: &str, line: &str) -> Output {
         self.command(before, line).output().unwrap()
     }
 
-    pub(super) fn run(&self, line: &str) -> Output {
+    pub(crate) fn run(&self, line: &str) -> Output {
         self.run_after("true", line)
     }
 
-    pub(super) fn ok(&self, line: &str) -> String {
+    pub(crate) fn ok(&self, line: &str) -> String {
         let output = self.run(line);
         assert!(output.status.success(), "{line}: {output:?}");
         text(&output)
     }
 
     /// Repeats a command until what it prints `is_right`.
-    pub(super) fn wait_until(&self, line: &str, is_right: impl Fn(&str) -> bool) -> String {
+    pub(crate) fn wait_until(&self, line: &str, is_right: impl Fn(&str) -> bool) -> String {
         let begin = Instant::now();
         loop {
             let printed = text(&self.run(line));
@@ -154,18 +159,18 @@ impl Site {
         }
     }
 
-    pub(super) fn wait_for(&self, line: &str, wanted: &str) -> String {
+    pub(crate) fn wait_for(&self, line: &str, wanted: &str) -> String {
         self.wait_until(line, |printed| printed.contains(wanted))
     }
 
     /// Waits until exactly these machines are members, and all is well.
-    pub(super) fn wait_for_members(&self, numbers: &[u8]) {
+    pub(crate) fn wait_for_members(&self, numbers: &[u8]) {
         self.wait_for_voters(numbers);
         self.wait_for("why", "All is well.");
     }
 
     /// Waits until exactly these machines are members, whatever `why` reports.
-    pub(super) fn wait_for_voters(&self, numbers: &[u8]) {
+    pub(crate) fn wait_for_voters(&self, numbers: &[u8]) {
         let all =
             |what| numbers.iter().map(|it| format!("{what}{it}")).collect::<Vec<_>>().join(", ");
         let (acceptors, learners) = (all("acceptor"), all("learner"));
@@ -173,12 +178,12 @@ impl Site {
     }
 
     /// The last lines that each machine has logged.
-    fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let tail = |name: &String| format!("{name}:\n{}", last_lines(&self.log(name)));
         self.running.keys().map(tail).collect::<Vec<_>>().join("\n")
     }
 }
 
-pub(super) fn text(output: &Output) -> String {
+pub(crate) fn text(output: &Output) -> String {
     String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
 }

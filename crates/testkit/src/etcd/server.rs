@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
+use tokio::time::timeout_at;
 
 use super::json::without_details;
 use crate::connector::Client;
@@ -56,7 +57,13 @@ impl Server {
         let answer =
             self.ask("/v3/auth/authenticate", &json!({ "name": name, "password": password }));
         let token = answer["token"].as_str().map(str::to_owned).ok_or(answer)?;
-        Ok(Self { token: Some(token), ..self.also_at(self.port) })
+        Ok(self.also_at(self.port).with_token(Some(token)))
+    }
+
+    /// The same server for a caller with this token, or without a login.
+    #[must_use]
+    pub fn with_token(self, token: Option<String>) -> Self {
+        Self { token, ..self }
     }
 
     /// Another server, with the same login.
@@ -118,14 +125,48 @@ impl Server {
         })
     }
 
-    fn post(&self, path: &str, body: String) -> Option<hyper::Response<Incoming>> {
+    /// The messages of a response, with all their fields, from a server that may fail at any time.
+    /// The messages end without an error if the connection fails, or when `duration` has passed.
+    pub fn try_messages(
+        &self,
+        path: &str,
+        body: &Value,
+        duration: Duration,
+    ) -> impl Iterator<Item = Value> + use<'_> {
+        let deadline = Instant::now() + duration;
+        let response = self.client.pool().request(self.request(path, body.to_string()));
+        let response = self.run_until(deadline, response).and_then(Result::ok);
+        let mut stream = response.map(Response::into_body);
+        let mut text = Vec::new();
+        std::iter::from_fn(move || {
+            loop {
+                let mut messages = serde_json::Deserializer::from_slice(&text).into_iter();
+                if let Some(Ok(message)) = messages.next() {
+                    let length = messages.byte_offset();
+                    text.drain(..length);
+                    return Some(message);
+                }
+                let frame = self.run_until(deadline, stream.as_mut()?.frame())??.ok()?;
+                text.extend_from_slice(frame.data_ref()?);
+            }
+        })
+    }
+
+    fn run_until<T>(&self, deadline: Instant, step: impl Future<Output = T>) -> Option<T> {
+        self.runtime.block_on(async { timeout_at(deadline.into(), step).await.ok() })
+    }
+
+    fn post(&self, path: &str, body: String) -> Option<Response<Incoming>> {
+        self.runtime.block_on(self.client.pool().request(self.request(path, body))).ok()
+    }
+
+    fn request(&self, path: &str, body: String) -> Request<Full<Bytes>> {
         let mut request =
             Request::post(format!("http://{}{path}", crate::ports::address(self.port)));
         if let Some(token) = &self.token {
             request = request.header("authorization", token);
         }
-        let request = request.body(Full::new(Bytes::from(body))).unwrap();
-        self.runtime.block_on(self.client.pool().request(request)).ok()
+        request.body(Full::new(Bytes::from(body))).unwrap()
     }
 }
 
