@@ -21,6 +21,7 @@ mod releases;
 mod security;
 mod startup;
 mod support;
+mod takeover;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

@@ -1,0 +1,54 @@
+//! `--check` and `--print-config` work beside the running etcd, and change nothing.
+
+use rustix::process::Signal;
+
+use super::workload::{Worker, Workload};
+use crate::machines::etcd_flags::shell;
+use crate::machines::group::Group;
+use crate::machines::site::Site;
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn flags_are_checked_while_etcd_runs_and_no_file_changes() {
+    let group = Group::of_etcd::<3>(Site::new(), "https", "--wal-dir NAME.wal");
+    // A paused etcd keeps its locks and its ports, and changes no file.
+    group.site.signal("m1", Signal::STOP);
+    let before = group.files(0);
+    for option in ["--check", "--print-config"] {
+        let (has_succeeded, printed) = group.run_paxosd(0, option);
+        assert!(has_succeeded, "{option}: {printed}");
+        assert!(["m1", "m2", "m3"].iter().all(|name| printed.contains(name)), "{printed}");
+        let (has_succeeded, printed) = group.run_paxosd(0, &format!("{option} --host-whitelist a"));
+        assert!(!has_succeeded && printed.contains("host-whitelist"), "{option}: {printed}");
+    }
+    assert_eq!(group.files(0), before);
+    group.site.signal("m1", Signal::CONT);
+    group.assert_all_serve(None);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_check_passes_while_etcd_writes_its_files() {
+    let flags = "--snapshot-count 20 --backend-batch-interval 5ms";
+    let group = Group::of_etcd::<1>(Site::new(), "http", flags);
+    let mut workload = Workload::default();
+    workload.spawn(group.client(None), Worker::put_and_delete);
+    for _ in 0..10 {
+        workload.wait_for_progress(&group);
+        let (has_succeeded, printed) = group.run_paxosd(0, "--check");
+        assert!(has_succeeded, "{printed}");
+    }
+    workload.finish();
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_check_fails_if_the_takeover_would_be_refused() {
+    let mut group = Group::of_etcd::<1>(Site::new(), "http", "");
+    group.stop(0, Signal::TERM);
+    shell(&group.site, "truncate --size 9000 m1.etcd/member/snap/db");
+    let before = group.files(0);
+    let (has_succeeded, printed) = group.run_paxosd(0, "--check");
+    assert!(!has_succeeded && printed.contains("member/snap/db"), "{printed}");
+    assert_eq!(group.files(0), before);
+}
