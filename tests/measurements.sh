@@ -42,3 +42,4 @@ scripts/join.sh 1000000
 scripts/keys.py --keys 20000 --overwrite-s 1
 scripts/distance.py --writes 10 --rounds 1
 scripts/archive.sh 16 1
+scripts/takeover.py --megabytes 1
