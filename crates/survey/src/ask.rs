@@ -39,6 +39,10 @@ pub(super) const ACCESS_CHECK_NAME: &str = "access";
 /// failed if a different node of the cluster responds at the address.
 pub(super) const ADDRESS_CHECK_NAME: &str = "address";
 
+/// The name of a health check that nodes do not report themselves. The querying side records it as
+/// failed if the process at the address is not paxosd, or has not finished taking over from etcd.
+pub(super) const PROGRAM_CHECK_NAME: &str = "program";
+
 /// A node and the result of querying it.
 #[derive(Debug, Clone)]
 pub(super) struct QueriedNode {
@@ -209,12 +213,14 @@ pub(super) async fn query_node(
     let result = match request_view_logs(client, &target, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
-            Ok(NodeReport::new(
-                vec![HealthCheck::failed(ACCESS_CHECK_NAME, detail)],
-                None,
-                NodeState::default(),
-                Measured::default(),
-            ))
+            Ok(NodeReport::failing(ACCESS_CHECK_NAME, detail))
+        }
+        // Each version of paxosd has this route, and sends its errors as JSON.
+        Ok(reply) if reply.status == StatusCode::NOT_FOUND && !reply.body.starts_with(b"{") => {
+            Ok(NodeReport::failing(PROGRAM_CHECK_NAME, "it runs etcd or another program"))
+        }
+        Ok(reply) if is_unavailable_because(&reply, "taking_over") => {
+            Ok(NodeReport::failing(PROGRAM_CHECK_NAME, "it still waits to take over from etcd"))
         }
         Ok(reply) if is_unavailable_because(&reply, "starting") => Err(QueryFailure::Unresponsive),
         Ok(reply) if is_unavailable_because(&reply, "joining") => Err(QueryFailure::Joining),
@@ -228,13 +234,7 @@ pub(super) async fn query_node(
                 } else {
                     format!("{} answers there", state.name)
                 };
-                let failed = HealthCheck::failed(ADDRESS_CHECK_NAME, &who);
-                let result = Ok(NodeReport::new(
-                    vec![failed],
-                    None,
-                    NodeState::default(),
-                    Measured::default(),
-                ));
+                let result = Ok(NodeReport::failing(ADDRESS_CHECK_NAME, &who));
                 return QueriedNode { target, result };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
@@ -254,12 +254,7 @@ pub(super) async fn query_node(
         Err(Fault {
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
-        }) => Ok(NodeReport::new(
-            vec![HealthCheck::failed(ACCESS_CHECK_NAME, &cause)],
-            None,
-            NodeState::default(),
-            Measured::default(),
-        )),
+        }) => Ok(NodeReport::failing(ACCESS_CHECK_NAME, &cause)),
         Err(fault) => Err(QueryFailure::of(fault.error)),
     };
     QueriedNode { target, result }
@@ -335,6 +330,12 @@ impl QueryFailure {
 }
 
 impl NodeReport {
+    /// Returns the report of a node whose state is unknown, because the check `name` has failed.
+    fn failing(name: &'static str, detail: &str) -> Self {
+        let checks = vec![HealthCheck::failed(name, detail)];
+        Self::new(checks, None, NodeState::default(), Measured::default())
+    }
+
     fn new(
         mut failed: Vec<HealthCheck>,
         epoch: Option<String>,

@@ -8,8 +8,8 @@ use super::directories::{directory_advice, is_in_same_named_cluster};
 use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{
-    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, CAUGHT_UP_CHECK_NAME, EPOCH_CHECK_NAME, QueriedNode,
-    QueryFailure,
+    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, CAUGHT_UP_CHECK_NAME, EPOCH_CHECK_NAME,
+    PROGRAM_CHECK_NAME, QueriedNode, QueryFailure,
 };
 use crate::cluster::Finding;
 use crate::measured::count_as_f64;
@@ -87,6 +87,9 @@ impl ClusterView<'_> {
                           move the directory of the wrong one away, and start it again.";
             return Some(finding(Kind::LearnerDiverged, &[node], text, advice));
         }
+        if node.fails_health_check(PROGRAM_CHECK_NAME) {
+            return self.other_program_finding(node);
+        }
         if node.fails_health_check(ADDRESS_CHECK_NAME) {
             let who = reason?.replacen("address: ", "", 1);
             let text = format!("{name} is not at its address {}: {who}.", node.target.ask_at);
@@ -143,6 +146,22 @@ impl ClusterView<'_> {
         let argument = command_argument(node);
         let advice =
             format!("`paxosd logs {argument}` shows what it did. If it hangs, restart it.");
+        Some(finding(Kind::NodeUnhealthy, &[node], text, advice))
+    }
+
+    /// Returns the finding for a node at whose address no node of paxosd runs. The nodes of a
+    /// machine share one address, so only its acceptor gets the finding.
+    fn other_program_finding(&self, node: &QueriedNode) -> Option<Finding> {
+        let machine = self.machine_of(node);
+        if machine.is_some() && node.target.role != Role::Acceptor {
+            return None;
+        }
+        let name = machine.map_or(&node.target.name, |machine| &machine.name);
+        let what = node.unhealthy_reason()?.replacen("program: ", "", 1);
+        let text = format!("{name} ({}) runs no node of paxosd: {what}.", node.target.ask_at);
+        let advice = "Check the address. paxosd and etcd cannot form one cluster, so all members \
+                      must change together; keep their directories, and see \
+                      docs/operate/takeover.md.";
         Some(finding(Kind::NodeUnhealthy, &[node], text, advice))
     }
 

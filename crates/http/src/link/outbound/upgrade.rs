@@ -241,7 +241,12 @@ async fn error_from_response(response: Response<Incoming>) -> DialError {
     let text =
         collect(&mut response.into_body(), ERROR_RESPONSE_BYTES_MAX).await.unwrap_or_default();
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-    let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
+    let detail = match problem.get("detail").and_then(serde_json::Value::as_str) {
+        None if status == StatusCode::NOT_FOUND && problem.is_null() => {
+            "(the peer runs etcd or another program, and all members must be paxosd)"
+        }
+        detail => detail.unwrap_or_default(),
+    };
     if let Some(is_real_node_running) =
         problem.get(DUPLICATE_PROCESS_JSON_FIELD).and_then(serde_json::Value::as_bool)
     {
