@@ -65,25 +65,9 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     // software, and must not configure the nodes.
     let mut env = env.clone();
     env.retain(|name, _| name.starts_with("PAXOSD__"));
-    let env_of_takeover = env.clone();
-    let takeover = Takeover::new(&flags, &dir, &env_of_takeover);
+    let takeover = Takeover::new(&flags, &dir, env.clone());
     let mut lock = None;
-    let mut members = match (flags.only_inspects(), takeover.is_needed()?) {
-        (true, true) => takeover.preview_members(&flags)?,
-        (true, false) => decide_start(&mut flags, &dir, |_, members| {
-            // Other members must not be contacted. So simulate a response from them that lets this
-            // member start with the member list in its flags.
-            let has_data = dir.has_data(members.own_machine_number());
-            Ok(if has_data { Peers::Silent } else { Peers::NoTable })
-        })?,
-        (false, true) => {
-            lock = Some(dir.lock()?);
-            takeover.run(&mut flags)?
-        }
-        (false, false) => decide_start(&mut flags, &dir, |flags, members| {
-            request_join(flags.clone(), members, &dir, &mut lock, &env)
-        })?,
-    };
+    let mut members = find_members(&mut flags, &dir, &takeover, &mut lock, &env)?;
     if flags.is_on("check") {
         return takeover.check(&flags, &members);
     }
@@ -117,6 +101,34 @@ pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
     let config = Some(dir.config_file());
     let name = vec![members.own_machine_name()];
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
+}
+
+/// Returns the member list to start with. Unless the flags only ask for a report, this takes over
+/// from etcd or joins a cluster if that is necessary, and then leaves the directory's lock in
+/// `lock`.
+fn find_members(
+    flags: &mut Flags,
+    dir: &DataDir,
+    takeover: &Takeover<'_>,
+    lock: &mut Option<File>,
+    env: &Env,
+) -> Result<Members, Failure> {
+    match (flags.only_inspects(), takeover.is_needed()?) {
+        (true, true) => takeover.preview_members(flags),
+        (true, false) => decide_start(flags, dir, |_, members| {
+            // Other members must not be contacted. So simulate a response from them that lets this
+            // member start with the member list in its flags.
+            let has_data = dir.has_data(members.own_machine_number());
+            Ok(if has_data { Peers::Silent } else { Peers::NoTable })
+        }),
+        (false, true) => {
+            *lock = Some(dir.lock()?);
+            takeover.run(flags)
+        }
+        (false, false) => decide_start(flags, dir, |flags, members| {
+            request_join(flags.clone(), members, dir, lock, env)
+        }),
+    }
 }
 
 /// Decides whether this member may start, and returns the member list to start with. `query_peers`

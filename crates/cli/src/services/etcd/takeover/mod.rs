@@ -38,13 +38,13 @@ use crate::services::waiting_ports::Wait;
 /// The files of etcd and of a takeover in one data directory.
 pub(super) struct Takeover<'a> {
     dir: &'a DataDir,
-    env: &'a Env,
+    env: Env,
     folders: EtcdFolders,
     staging: Staging,
 }
 
 impl<'a> Takeover<'a> {
-    pub(super) fn new(flags: &Flags, dir: &'a DataDir, env: &'a Env) -> Self {
+    pub(super) fn new(flags: &Flags, dir: &'a DataDir, env: Env) -> Self {
         let staging = Staging::beside_nodes(dir.nodes_dir(flags));
         Self { dir, env, folders: EtcdFolders::of(flags, dir), staging }
     }
@@ -80,9 +80,9 @@ impl<'a> Takeover<'a> {
     /// Carries out `--check` for a start with these `members`.
     pub(super) fn check(&self, flags: &Flags, members: &Members) -> Result<(), Failure> {
         if self.beginning()? == Beginning::TakeOver {
-            return check::check_takeover(&self.inspect_etcd()?, flags, self.dir, self.env);
+            return check::check_takeover(&self.inspect_etcd()?, flags, self.dir, &self.env);
         }
-        check::check_flags(&Setup::new(flags, members, self.dir, self.env)?)?;
+        check::check_flags(&Setup::new(flags, members, self.dir, &self.env)?)?;
         let dir = self.dir.path().display();
         if self.own_files()? == OwnFiles::Absent && self.dir.restored_snapshot.is_none() {
             let message = format!("paxosd takes these flags, but {dir} has no data to take over");
@@ -99,7 +99,7 @@ impl<'a> Takeover<'a> {
         flags: &Flags,
         members: &Members,
     ) -> Result<(), Failure> {
-        let setup = Setup::new(flags, members, self.dir, self.env)?;
+        let setup = Setup::new(flags, members, self.dir, &self.env)?;
         listener::check_nobody_takes_over(&setup, self.dir)
     }
 
@@ -142,7 +142,7 @@ impl<'a> Takeover<'a> {
         let dir = self.dir;
         let failed = |error| dir.cannot_write_failure(&error);
         let members = members_of(&decision.members, own_id, flags)?;
-        let setup = Setup::new(flags, &members, dir, self.env)?;
+        let setup = Setup::new(flags, &members, dir, &self.env)?;
         fence::create_final(dir.path()).map_err(failed)?;
         self.folders.move_aside()?;
         key::ensure_node_key_file(dir, &members, flags).map_err(failed)?;
