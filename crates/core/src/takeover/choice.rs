@@ -127,9 +127,8 @@ impl<'a> Choice<'a> {
     /// Returns the source's import, unless etcd has run since that import.
     pub(super) fn current_import(&self) -> Option<Import> {
         self.source.import.filter(|import| {
-            let is_same_log =
-                import.position == self.source.log.position || planted(Bug::KeepOutdatedImport);
-            is_same_log && import.term >= self.first_term()
+            import.position == self.source.log.position && import.term >= self.first_term()
+                || planted(Bug::KeepOutdatedImport)
         })
     }
 

@@ -852,7 +852,7 @@ bugs! {
     TakeOverFromMinority,
     /// After a takeover, the term begins above that of the chosen member, but not of all members.
     TermOfSourceOnly,
-    /// A takeover keeps an import although etcd has appended to that log since.
+    /// A takeover keeps an import although etcd has run since.
     KeepOutdatedImport,
     /// A takeover goes on although a database has a higher revision than the import.
     IgnoreHigherRevision,
