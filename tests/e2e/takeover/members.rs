@@ -110,6 +110,21 @@ fn an_empty_first_member_with_a_peer_ca_confirms_no_write() {
 
 #[test]
 #[ignore = "needs etcd and etcdctl"]
+fn the_first_member_refuses_callers_if_it_loses_its_disk_after_the_takeover() {
+    let mut group = Group::of_etcd::<1>(Site::new(), "https", "");
+    add_etcd(&mut group, "m2", false);
+    add_etcd(&mut group, "m3", false);
+    group.take_over();
+    group.assert_all_serve(None);
+    group.wait_for_log(0, "it would begin an empty cluster if it lost its disk");
+    group.wipe(0);
+    group.start_paxosd(0, "");
+    group.wait_for_log(0, "the members of an older one have called it");
+    assert!(group.client_at(0, None).call("kv/put", &put_request("lost", "x")).is_err());
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
 fn members_with_automatic_peer_certificates_take_over() {
     let mut site = Site::new();
     shell(&site, CERTIFY);

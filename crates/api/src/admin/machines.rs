@@ -103,7 +103,11 @@ impl MembersService {
             caller => caller.ok(),
         };
         let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_BODY_LIMIT };
-        let KnownEpoch { epoch } = parse_object(&read_json(&mut request, &limit).await?)?;
+        let KnownEpoch { epoch, is_restored } =
+            parse_object(&read_json(&mut request, &limit).await?)?;
+        if is_restored {
+            epochs::on_restored_peer(&self.shared);
+        }
         let matches_certificate = |entry: &Entry| {
             certificate.as_ref().is_some_and(|shown| shown.is_of(&entry.machine.address.host))
         };

@@ -22,11 +22,18 @@ pub const PATH: &str = "/members/epoch";
 pub struct KnownEpoch {
     /// The machine's newest epoch, or `None` while it knows no table of machines.
     pub epoch: Option<TableEpoch>,
+    /// Whether the machine belongs to a cluster with etcd's flags that began with restored data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
 }
 
 impl KnownEpoch {
     fn of(shared: &Shared) -> Self {
-        Self { epoch: shared.member_table.borrow().as_ref().map(TableEpoch::of) }
+        let epoch = shared.member_table.borrow().as_ref().map(TableEpoch::of);
+        let has_succession =
+            shared.epoch.borrow().as_ref().is_some_and(|it| it.succession.is_some());
+        let is_restored = epoch.is_none() && has_succession && shared.config().is_from_flags();
+        Self { epoch, is_restored }
     }
 }
 
@@ -37,6 +44,11 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
         shared.update_membership_state(|life, own| life.on_proven_peer(own, theirs.epoch()));
     }
     KnownEpoch::of(shared)
+}
+
+/// Records a request with `is_restored` from a caller that has authenticated as a machine.
+pub fn on_restored_peer(shared: &Shared) {
+    shared.update_membership_state(|life, _| life.on_takeover_peer());
 }
 
 /// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.

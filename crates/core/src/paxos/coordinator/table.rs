@@ -203,10 +203,13 @@ impl TableFollower {
         let table = context.member_table;
         let outdated = table.map(|table| self.outdated_machines(table, observed));
         let moving = table.map(|table| table.moving().cloned().collect());
+        // A restored cluster can have a member that was configured before the others existed.
+        let is_restored = |epoch: &Epoch| epoch.succession.is_some_and(|it| it.number == 1);
+        let has_news = table.is_some() || context.proposer.formed().is_some_and(is_restored);
         let wanted = [
             (ContactPurpose::SendEpoch, outdated.unwrap_or_default()),
             (ContactPurpose::ProbeAddress, moving.unwrap_or_default()),
-            (ContactPurpose::ExchangeEpochs, self.machines_to_ask(table.is_some(), observed)),
+            (ContactPurpose::ExchangeEpochs, self.machines_to_ask(has_news, observed)),
         ];
         for (purpose, machines) in wanted {
             for machine in machines {
@@ -290,14 +293,15 @@ impl TableFollower {
         machines
     }
 
-    /// Returns the machines with which to exchange epochs.
-    fn machines_to_ask(&self, has_table: bool, observed: &Observation) -> Vec<Machine> {
+    /// Returns the machines with which to exchange epochs. `has_news` says whether this machine
+    /// knows members that the configuration of another machine may lack.
+    fn machines_to_ask(&self, has_news: bool, observed: &Observation) -> Vec<Machine> {
         let others = observed.machines.iter().filter(|machine| machine.proposer() != self.me);
         let lacks_link = |machine: &Machine| !observed.linked.contains(&machine.proposer().node());
         // If this machine reaches no leader or has no link at all, it may have been removed, so it
-        // asks every machine. Otherwise only a machine with a table has something to tell.
+        // asks every machine. Otherwise it calls only to tell its news.
         let may_be_removed = observed.is_cut_off || others.clone().all(lacks_link);
-        let asked = others.filter(|machine| may_be_removed || has_table && lacks_link(machine));
+        let asked = others.filter(|machine| may_be_removed || has_news && lacks_link(machine));
         asked.cloned().collect()
     }
 }

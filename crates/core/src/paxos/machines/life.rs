@@ -258,8 +258,9 @@ impl Life {
         }
     }
 
-    /// Records that a peer, which has authenticated as a machine, is taking over an etcd that has
-    /// this machine as a member. A call before the formation is ignored; the peer keeps calling.
+    /// Records a call from an authenticated peer that has restored data, or is taking over from
+    /// etcd, and that lists this machine as a member. Such a peer has no table of machines to show.
+    /// A call before the formation is ignored; the peer keeps calling.
     #[doc(hidden)]
     pub fn on_takeover_peer(&mut self) {
         if self.may_be_second_cluster() && !planted(Bug::ServeSecondCluster) {
