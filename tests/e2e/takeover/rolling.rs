@@ -3,7 +3,10 @@
 use rustix::process::Signal;
 use testkit::http::Http;
 
+use super::operator::snapshot_tool;
+use crate::machines::etcd_flags::shell;
 use crate::machines::group::Group;
+use crate::machines::member::Member;
 use crate::machines::site::Site;
 
 const WAITING: &str = "waiting to take over from etcd: ";
@@ -64,6 +67,60 @@ fn a_new_member_that_tries_to_join_an_etcd_says_so() {
     group.start(joining);
     group.wait_for_log(1, "still runs etcd");
     assert_eq!(group.members[1].status_of("/health"), Some(503));
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn an_empty_member_with_the_state_new_says_that_its_peers_run_etcd() {
+    let mut group = Group::of_etcd::<3>(Site::new(), "http", "");
+    group.wipe(0);
+    group.start_paxosd(0, "");
+    group.wait_for_log(0, "the peer runs etcd or another program");
+    group.site.wait_for("why --config m1.etcd/from-flags.yaml", "it runs etcd or another program");
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn a_member_with_a_restored_snapshot_stops_the_takeover_before_any_change() {
+    let mut group = Group::of_etcd::<3>(Site::new(), "http", "");
+    let endpoint = group.url(group.members[0].port);
+    shell(&group.site, &format!("etcdctl --endpoints {endpoint} snapshot save old.db"));
+    group.stop_all();
+    group.wipe(0);
+    let entry = |member: &Member| format!("{}={}", member.name, group.url(member.peer_port));
+    let all: Vec<String> = group.members.iter().map(entry).collect();
+    let restore = format!(
+        "{} snapshot restore old.db --data-dir m1.etcd --name m1 --initial-cluster {} \
+         --initial-advertise-peer-urls {}",
+        snapshot_tool(),
+        all.join(","),
+        group.url(group.members[0].peer_port)
+    );
+    shell(&group.site, &restore);
+    let before = group.files(1);
+    (0..3).for_each(|at| group.start_paxosd(at, ""));
+    wait_for_reason(&group, 1, "m1 has data of paxosd or a restored snapshot");
+    assert_etcd_can_return(&group, 1, &before);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn a_member_without_disk_space_exits_before_any_member_finishes() {
+    let mut group = Group::of_etcd::<3>(Site::new(), "http", "");
+    group.stop_all();
+    // The last member's directory moves to a small disk that only its own process sees.
+    let script = "mv m3.etcd m3.old; mkdir m3.etcd; mount -n -t tmpfs -o size=200m none m3.etcd; \
+        cp -r m3.old/member m3.etcd; head -c 120m /dev/zero > m3.etcd/filling || true";
+    group.start_paxosd(0, "");
+    group.start_paxosd(1, "");
+    let (program, flags) = (env!("CARGO_BIN_EXE_paxosd"), &group.members[2].flags);
+    let flags = flags.split_whitespace().collect::<Vec<_>>().join(" ");
+    let start =
+        format!("unshare -m sh -c '{script}; ! timeout 60 {program} etcd {flags}' 2> m3.txt");
+    shell(&group.site, &format!("{start}; grep -q 'but paxosd needs' m3.txt"));
+    for at in 0..2 {
+        assert!(!group.files(at).contains("before-paxosd"), "{}", group.files(at));
+    }
 }
 
 /// Waits until the log and `/health` of a member have the `wanted` reason. Returns the latter.

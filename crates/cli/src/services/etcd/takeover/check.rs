@@ -3,22 +3,22 @@
 use bytesize::ByteSize;
 use paxosd_config::Env;
 use paxosd_core::kv::Store;
-use paxosd_core::takeover::{EtcdLog, Obstacle};
+use paxosd_core::takeover::EtcdLog;
 use paxosd_node::capacity::memory_bytes;
 use paxosd_storage::free_bytes;
 use paxosd_survey::capacity::memory_needed;
 
-use super::member_list::{check_own_url, learners_warning, members_of};
-use super::reasons;
+use super::member_list::{check_own_url, members_of, warnings};
 use super::setup::Setup;
+use super::{disk, reasons};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::etcd::stopped::StoppedEtcd;
 use crate::services::etcd::{DataDir, Flags};
 
-/// How many journal segments the nodes of a machine allocate when they start: an acceptor and a
-/// learner each have one in use and one in reserve.
-const SEGMENTS_AT_START: u64 = 4;
+/// The warning for a member whose callers show certificates. The files do not tell which ones.
+const CERTIFICATE_VERSION_WARNING: &str = "paxosd refuses client certificates of X.509 version 1, \
+    which `openssl x509 -req` makes without -extfile; `openssl x509 -text` shows the version";
 
 /// Checks all that this member can know about a takeover of `etcd`, and prints the result.
 pub(super) fn check_takeover(
@@ -30,22 +30,25 @@ pub(super) fn check_takeover(
     let log = etcd.log();
     check_own_url(log, flags)?;
     if let Some(member) = log.members.iter().find(|member| member.name.is_empty()) {
-        let message = reasons::describe(&Obstacle::NeverStarted(member.clone()), false);
-        return Err(Failure::new(Exit::Refused, message));
+        let message = reasons::never_started(member);
+        return Err(Failure::new(Exit::Refused, message).hint("start or remove that member"));
     }
     let setup = Setup::new(flags, &members_of(&log.members, log.member_id, flags)?, dir, env)?;
     setup.check_format()?;
     check_flags(&setup)?;
     let warn = |text: String| output::print_to_stderr(&format!("warning: {text}"));
-    learners_warning(&log.members).into_iter().for_each(warn);
+    warnings(&log.members, flags).into_iter().for_each(warn);
+    if flags.text("trusted-ca-file").is_some() {
+        warn(CERTIFICATE_VERSION_WARNING.to_owned());
+    }
     let store = etcd.replay(&setup.config, &mut { warn })?;
     output::print_line(&describe_data(log, &store))?;
-    check_space(&store, &setup, dir)?;
+    check_space(&store, &setup)?;
     output::print_line(&match (log.members.len(), setup.has_peer_ca()) {
         (1, _) => "paxosd can take over this member.".to_owned(),
         (_, has_peer_ca) => format!(
-            "paxosd can take over this member. Check the other members too, and change all of them \
-             together.{}",
+            "paxosd can take over this member. Check that all members are healthy, run this on \
+             each of them, and change them together.{}",
             if has_peer_ca { "" } else { " All need the same --initial-cluster-token." }
         ),
     })
@@ -75,29 +78,21 @@ fn describe_data(log: &EtcdLog, store: &Store) -> String {
 }
 
 /// Prints the memory and the disk space that `store` needs, and fails if either is missing.
-fn check_space(store: &Store, setup: &Setup, dir: &DataDir) -> Result<(), Failure> {
+fn check_space(store: &Store, setup: &Setup) -> Result<(), Failure> {
     let bytes = store.bytes() + store.history_bytes();
-    let segments = SEGMENTS_AT_START * setup.config.journal.segment_bytes;
-    for (resource, needed, available, hint) in [
-        (
-            "memory",
-            memory_needed(bytes),
-            memory_bytes(),
-            "paxosd keeps all keys in memory; add memory, or compact etcd's history",
-        ),
-        (
-            "disk",
-            bytes + segments,
-            free_bytes(dir.path()),
-            "etcd's files stay beside paxosd's until you delete them; enlarge the disk",
-        ),
-    ] {
-        let amounts = format!("needs {}, has {}", ByteSize(needed), ByteSize(available));
-        output::print_line(&format!("{:8} {amounts}", format!("{resource}:")))?;
-        if needed > available {
-            let message = format!("the data does not fit: the {resource} is too small");
-            return Err(Failure::new(Exit::Refused, message).hint(hint));
-        }
+    let dir = &setup.config.data_dir;
+    let (memory, has_memory) = (memory_needed(bytes), memory_bytes());
+    let disk = disk::bytes_needed(bytes, &setup.config);
+    output::print_line(&format!(
+        "memory:  needs {}, has {}\ndisk:    needs {}, has {}",
+        ByteSize(memory),
+        ByteSize(has_memory),
+        ByteSize(disk),
+        ByteSize(free_bytes(dir))
+    ))?;
+    if memory > has_memory {
+        return Err(Failure::new(Exit::Refused, "the data does not fit into the memory")
+            .hint("paxosd keeps all keys in memory; add memory, or compact etcd's history"));
     }
-    Ok(())
+    disk::check_free_space(dir, disk)
 }

@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep};
 
 use super::member_list::{members_of, peer_url, removed_failure};
 use super::peers::{Peers, ReportRoute};
-use super::reasons;
 use super::setup::Setup;
 use super::staging::{Progress, Staging};
+use super::{disk, reasons};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::etcd::stopped::StoppedEtcd;
@@ -107,7 +107,10 @@ impl<'a> Member<'a> {
                 }
                 Step::Import(term) => self.import(term).await?,
                 Step::Fence => {
-                    let dir = self.inputs.dir;
+                    let Inputs { dir, flags, setup, .. } = &self.inputs;
+                    // The source has stored its import by now, and the others get the data later.
+                    let needed = disk::bytes_needed(0, &setup.config);
+                    disk::check_free_space(dir.nodes_dir(flags), needed)?;
                     fence::create_provisional(dir.path())
                         .map_err(|error| dir.cannot_write_failure(&error))?;
                     self.report.send_modify(|report| report.is_fenced = true);

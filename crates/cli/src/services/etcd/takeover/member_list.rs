@@ -62,17 +62,30 @@ pub(super) fn check_own_url(log: &EtcdLog, flags: &Flags) -> Result<(), Failure>
         .append_hint("to try paxosd on a copy of the data, restore a snapshot instead"))
 }
 
-/// Returns a warning if etcd's `members` include non-voting ones.
-pub(super) fn learners_warning(members: &[EtcdMember]) -> Option<String> {
-    let learners = members.iter().filter(|member| member.is_learner);
-    let names: Vec<&str> = learners.map(|member| member.name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "etcd's learners become voting members: {}. To keep one without a vote, remove it \
-             after the takeover, and add it again with --learner",
-            names.join(", ")
-        )
-    })
+/// Returns the warnings about etcd's `members`, and about the list in this member's `flags`.
+pub(super) fn warnings(members: &[EtcdMember], flags: &Flags) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for member in members {
+        let name = &member.name;
+        if member.is_learner {
+            warnings.push(format!(
+                "etcd's learner {name} becomes a voting member; to keep it without a vote, remove \
+                 it after the takeover, and add it again with --learner"
+            ));
+        }
+        if let (2.., Ok(url)) = (member.peer_urls.len(), peer_url(member)) {
+            warnings.push(format!("{name} has several peer URLs, of which paxosd uses only {url}"));
+        }
+    }
+    let lists_only_itself = Members::from_flags(flags).is_ok_and(|it| it.is_single_member());
+    if members.len() > 1 && lists_only_itself && !flags.joins_existing_cluster().unwrap_or(true) {
+        warnings.push(
+            "this member's flags list no other member, so it would begin an empty cluster if it \
+             lost its disk; set --initial-cluster-state=existing"
+                .to_owned(),
+        );
+    }
+    warnings
 }
 
 /// Returns the error for a member that the members in etcd's data do not include.

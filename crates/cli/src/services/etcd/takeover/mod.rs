@@ -2,11 +2,13 @@
 //! decisions, and `services::etcd::stopped` reads etcd's files.
 //!
 //! - `member` carries out the steps. `peers` exchanges the reports, and `reasons` explains a wait.
-//! - `etcd_folders` and `staging` are the files of etcd and of the takeover.
+//! - `etcd_folders` and `staging` are the files of etcd and of the takeover. `disk` checks that
+//!   they can be written.
 //! - `member_list` and `setup` derive the members and the configuration from etcd's data.
 //! - `listener` protects an empty member, and `check` is `--check`.
 
 mod check;
+mod disk;
 mod etcd_folders;
 mod listener;
 mod member;
@@ -25,7 +27,7 @@ use paxosd_core::types::Role;
 
 use self::etcd_folders::EtcdFolders;
 use self::member::{Inputs, Member};
-use self::member_list::{check_own_url, learners_warning, members_of};
+use self::member_list::{check_own_url, members_of};
 use self::setup::Setup;
 use self::staging::{Progress, Staging};
 use super::stopped::StoppedEtcd;
@@ -61,6 +63,7 @@ impl<'a> Takeover<'a> {
         if let (Beginning::Finish, Some(decision)) = (self.beginning()?, &progress.decision) {
             return self.finish(decision, progress.member_id, flags);
         }
+        self.check_writable(flags)?;
         let etcd = Arc::new(StoppedEtcd::open(self.dir.path(), self.folders.wal_dir.as_deref())?);
         let decision = self.take_part(etcd.clone(), progress, flags)?;
         // `etcd` holds the locks until the files have been moved.
@@ -80,6 +83,7 @@ impl<'a> Takeover<'a> {
     /// Carries out `--check` for a start with these `members`.
     pub(super) fn check(&self, flags: &Flags, members: &Members) -> Result<(), Failure> {
         if self.beginning()? == Beginning::TakeOver {
+            self.check_writable(flags)?;
             return check::check_takeover(&self.inspect_etcd()?, flags, self.dir, &self.env);
         }
         check::check_flags(&Setup::new(flags, members, self.dir, &self.env)?)?;
@@ -152,12 +156,20 @@ impl<'a> Takeover<'a> {
             // The marker keeps the member from forming an empty cluster if the source is lost.
             dir.write_join_marker(&setup.own.name, flags).map_err(failed)?;
         }
-        flags.warnings.extend(learners_warning(&decision.members));
+        let warnings = member_list::warnings(&decision.members, flags);
+        flags.warnings.extend(warnings);
         output::print_to_stderr(&format!(
             "took over from etcd; delete its files once the cluster works: {}",
             list_folders(&self.folders.moved())
         ));
         Ok(members)
+    }
+
+    /// Fails unless all folders can be written in which a takeover creates or moves files.
+    fn check_writable(&self, flags: &Flags) -> Result<(), Failure> {
+        let member = self.dir.path().join("member");
+        let own = [self.dir.path(), self.dir.nodes_dir(flags), &member];
+        disk::check_writable(own.into_iter().chain(self.folders.in_place()))
     }
 
     fn inspect_etcd(&self) -> Result<StoppedEtcd, Failure> {

@@ -5,6 +5,10 @@ use paxosd_core::takeover::{EtcdMember, Obstacle, Response};
 /// The way out of a takeover that cannot begin.
 const RESTART_ETCD: &str = "start etcd on all members again";
 
+/// The sentence that follows the names of members on which no paxosd responds.
+const ALL_TOGETHER_ADVICE: &str =
+    ". All members must run paxosd at the same time; remove a lost member from etcd first";
+
 /// Describes `obstacle` in one line. `has_peer_ca` says whether the members authenticate each other
 /// with certificates, and not with their token.
 pub(super) fn describe(obstacle: &Obstacle, has_peer_ca: bool) -> String {
@@ -15,23 +19,20 @@ pub(super) fn describe(obstacle: &Obstacle, has_peer_ca: bool) -> String {
             };
             let mut parts: Vec<String> = members.iter().map(describe).collect();
             parts.sort();
-            format!(
-                "{}. All members must run paxosd at the same time; remove a lost member from etcd \
-                 first",
-                parts.join("; ")
-            )
+            let is_away = |(_, response): &(_, _)| {
+                matches!(response, Some(Response::Etcd | Response::Silent(_)))
+            };
+            let advice = if members.iter().any(is_away) { ALL_TOGETHER_ADVICE } else { "" };
+            parts.join("; ") + advice
         }
         Obstacle::OpenMemberChange(member) => format!(
             "the log of {} ends in an unfinished change of the members; {RESTART_ETCD}, and stop \
              it cleanly",
             member.name
         ),
-        Obstacle::NeverStarted(member) => format!(
-            "the member {:x} at {} was added to etcd, but has never started; {RESTART_ETCD}, and \
-             start or remove that member",
-            member.id,
-            member.peer_urls.join(",")
-        ),
+        Obstacle::NeverStarted(member) => {
+            format!("{}; {RESTART_ETCD}, and start or remove that member", never_started(member))
+        }
         Obstacle::Lagging(member) => format!(
             "{} has missed the last changes of the members; {RESTART_ETCD}, until it has caught up",
             member.name
@@ -52,6 +53,12 @@ pub(super) fn describe(obstacle: &Obstacle, has_peer_ca: bool) -> String {
     }
 }
 
+/// Describes a member that was added to etcd, but has no name yet.
+pub(super) fn never_started(member: &EtcdMember) -> String {
+    let urls = member.peer_urls.join(",");
+    format!("the member {:x} at {urls} was added to etcd, but has never started", member.id)
+}
+
 /// Says what a member does instead of taking part. The text continues the member's name.
 fn describe_absence(response: Option<&Response>, has_peer_ca: bool) -> String {
     match response {
@@ -61,7 +68,9 @@ fn describe_absence(response: Option<&Response>, has_peer_ca: bool) -> String {
         Some(Response::Refused) if has_peer_ca => "refuses the peer certificate of this member, \
             which must name this member's host without a wildcard"
             .to_owned(),
-        Some(Response::Refused) => "has another --initial-cluster-token".to_owned(),
+        Some(Response::Refused) => {
+            "has another --initial-cluster-token, but all need the same one".to_owned()
+        }
         Some(Response::OtherMembers) => {
             "has no data, and must list all members in --initial-cluster".to_owned()
         }
