@@ -18,6 +18,9 @@ use crate::machines::site::Site;
 /// The number of rounds that run at the same time. A round waits for most of its time.
 const PARALLEL_ROUNDS: usize = 5;
 
+/// How long etcd may take to exit. A graceful stop normally takes less than half of this time.
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
+
 /// The random choices of one round.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -120,7 +123,7 @@ impl Plan {
                     group.site.signal(&group.members[at].name, Signal::CONT);
                 }
                 Step::Start(at) => {
-                    group.site.running.remove(&group.members[at].name).unwrap().wait().unwrap();
+                    wait_for_exit(group, at);
                     database_revisions[at] = group.database_revision(at);
                     cutover = Instant::now();
                     start(group, at);
@@ -129,6 +132,21 @@ impl Plan {
         }
         Replacement { paused, cutover, database_revisions }
     }
+}
+
+/// Waits until a member of etcd has exited, and kills it after the grace period, as systemd does.
+/// The graceful stop of etcd 3.4 can hang while another member is paused.
+fn wait_for_exit(group: &mut Group, at: usize) {
+    let name = &group.members[at].name;
+    let mut etcd = group.site.running.remove(name).unwrap();
+    let began = Instant::now();
+    while etcd.runs() && began.elapsed() < GRACE_PERIOD {
+        sleep(Duration::from_millis(10));
+    }
+    if etcd.runs() {
+        eprintln!("{}: etcd hangs at {name}, and is killed", thread::current().name().unwrap());
+    }
+    etcd.end(Signal::KILL);
 }
 
 /// Draws the order of the stops and starts. In half of the plans, all members stop at once.
