@@ -34,7 +34,7 @@ fn every_option_is_one_of_the_command_that_names_it() {
         let is_of_etcd = ["print-config", "initial-cluster", "peer-cert-", "peer-auto-tls"]
             .iter()
             .any(|it| option.starts_with(it));
-        if file.contains("/etcd/") || is_of_etcd {
+        if file.contains("/etcd/") || file.ends_with("restore/etcd.rs") || is_of_etcd {
             // `--initial-*` stands for several.
             let end = if option.ends_with('-') { "" } else { "`" };
             let is_listed = |dashes| etcd_flags.contains(&format!("`{dashes}{option}{end}"));

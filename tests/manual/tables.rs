@@ -24,7 +24,11 @@ const COMPUTED: &[(&str, u16, &[&str])] = &[
         &["This proposer no longer leads", "The change is not over yet"],
     ),
     ("crates/api/src/kv/writes.rs", 400, &["Bad If-Match", "Bad If-None-Match"]),
-    ("crates/cli/src/services/join/ports.rs", 503, &["This machine waits to join its cluster"]),
+    (
+        "crates/cli/src/services/waiting_ports.rs",
+        503,
+        &["This machine waits to join its cluster", "This machine waits to take over from etcd"],
+    ),
     ("crates/http/src/body/json.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
     // It names a wrong header of another node.
     ("crates/http/src/link/inbound.rs", 400, &[]),

@@ -126,7 +126,7 @@ fn refusal(paths: &EtcdPaths, error: &StoppedError) -> Failure {
             whole().hint("start etcd again, replace that member, and run `etcdctl alarm disarm`")
         }
         StoppedError::NewerVersion { .. } => {
-            whole().hint("use a newer paxosd, or restore a snapshot of etcd with `paxosd restore`")
+            whole().hint("use a newer paxosd, or give `paxosd restore FILE` a snapshot of etcd")
         }
     }
 }
