@@ -421,7 +421,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FinishBesideEtcd, play: takeover::first_seeds_hold::<1_000> },
     Case { bug: Bug::TrustStoredDecision, play: takeover::first_seeds_hold::<100> },
     Case { bug: Bug::ChooseLongestLog, play: takeover::first_seeds_hold::<500> },
-    Case { bug: Bug::ChooseOtherCluster, play: takeover::first_seeds_hold::<3_000> },
+    Case { bug: Bug::ChooseOtherCluster, play: takeover::first_seeds_hold::<500> },
     Case { bug: Bug::TakeOverWithoutAll, play: takeover::first_seeds_hold::<100> },
     Case { bug: Bug::IgnoreLaggingMember, play: takeover::first_seeds_hold::<5_000> },
     Case { bug: Bug::IgnoreOpenMemberChange, play: takeover::seed_holds::<65_732> },

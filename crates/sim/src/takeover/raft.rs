@@ -73,12 +73,14 @@ impl EtcdData {
         }
     }
 
-    /// Returns this member's data in another cluster, which has the same members and a later term.
+    /// Returns this member's data in another cluster, which has the same members, a later term and
+    /// a higher revision.
     pub(super) fn of_other_cluster(&self) -> Self {
         let term = self.term + 10;
-        let entries = vec![Entry { term, content: Content::Empty }];
+        let other_writes = (0..100).map(|number| Content::Write(u64::MAX - number));
+        let entries = other_writes.map(|content| Entry { term, content }).collect();
         let empty = Self::new(self.member_id, self.members_after(self.entries.len()).to_vec());
-        Self { cluster_id: CLUSTER_ID + 1, entries, term, extra_revisions: 0, ..empty }
+        Self { cluster_id: CLUSTER_ID + 1, entries, term, ..empty }
     }
 
     /// Returns what a takeover reads from the files.
