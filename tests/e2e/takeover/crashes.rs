@@ -107,10 +107,16 @@ fn run_until_step(group: &Group, at: usize, index: usize) -> Option<String> {
     None
 }
 
+/// Returns whether a line of the trace is a step.
+///
 /// The sync of a directory is no step, because a killed process leaves the same files without it.
+/// Calls for the spare segments of a journal are no steps either. A background thread makes a
+/// varying number of them, which would shift the indexes of the later steps between runs.
 fn is_step(line: &str) -> bool {
+    // If another thread interrupts the line of a call, the result follows in a line of its own.
+    let is_call = line.contains('(') && (line.ends_with("= 0") || line.ends_with("...>"));
     let is_temporary = line.contains(".part>") || line.contains(".tmp>");
-    line.ends_with("= 0") && (is_temporary || !line.contains(" fsync("))
+    is_call && !line.contains("spare-") && (is_temporary || !line.contains(" fsync("))
 }
 
 /// Checks that all members serve the `expected` contents, and that the cluster confirms a write.

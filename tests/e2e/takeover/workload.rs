@@ -176,7 +176,8 @@ impl Worker {
     pub(super) fn renew(&mut self, lease: &Value) -> Option<()> {
         sleep(PAUSE);
         let response = self.call("lease/keepalive", &json!({ "ID": lease }))?;
-        assert_eq!(number(&response["TTL"]), LONG_TTL_S, "a renewed lease is lost: {response}");
+        // An expired lease has a TTL of 0. paxosd may report less than the granted TTL otherwise.
+        assert!(number(&response["TTL"]) > 0, "a renewed lease is lost: {response}");
         Some(())
     }
 
