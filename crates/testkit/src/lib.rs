@@ -7,6 +7,7 @@
 //! - [`cluster`]: real processes on the loopback interface. Begin here.
 //! - [`layout`], [`secured`]: the same tests in other layouts, or with TLS and tokens.
 //! - [`network`]: a proxy on each link, to cut or delay it.
+//! - [`distant`]: machines in network namespaces, with slow links, disks and processors.
 //! - [`http`], [`grpc`], [`load`]: callers, and writers in the background.
 //! - [`config`], [`process`], [`procfs`]: cluster files, single processes and what they use, also
 //!   for `cargo compare`.
@@ -25,6 +26,7 @@
 pub mod cluster;
 pub mod config;
 mod connector;
+pub mod distant;
 pub mod documents;
 pub mod etcd;
 pub mod grpc;

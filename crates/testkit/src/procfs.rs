@@ -85,6 +85,12 @@ pub(crate) fn is_paused(pid: u32) -> bool {
     threads.all(|thread| state(&thread.unwrap().path()) == Some('T'))
 }
 
+/// Whether a tracer has attached to the process `pid`.
+pub(crate) fn is_traced(pid: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    status.lines().filter_map(|line| line.strip_prefix("TracerPid:")).any(|it| it.trim() != "0")
+}
+
 /// The state letter of the process or thread with this directory; `None` when it is gone.
 fn state(directory: &Path) -> Option<char> {
     let stat = fs::read_to_string(directory.join("stat")).ok()?;
