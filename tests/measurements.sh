@@ -37,6 +37,7 @@ compare --only paxosd --kubernetes "$KUBE_APISERVER" --rounds 1 --seconds 1
 compare --only paxosd --failover 1
 compare --only paxosd --failover 1 --three
 compare --only paxosd --members 1
+compare --slow-machines --adaptation-seconds 1 --seconds 1
 compare --grown 3000000 --seconds 1
 scripts/join.sh 1000000
 scripts/keys.py --keys 20000 --overwrite-s 1

@@ -34,7 +34,7 @@ use crate::plan::tables::{
 };
 use crate::reports::{chart, document, list};
 use crate::results::{Results, write_json};
-use crate::runs::{distance, failover, growth, kubernetes, members, rounds, store};
+use crate::runs::{distance, failover, growth, kubernetes, members, rounds, slow, store};
 use crate::systems::programs::root;
 
 /// The document that the figures go into.
@@ -68,6 +68,11 @@ fn run(options: &Options) -> Result<()> {
         let target = Target::of(options, "distance")?;
         let measured = distance::measure(options)?;
         return target.show(&reports::distance::markdown(&measured), &measured);
+    }
+    if options.slow_machines {
+        let target = Target::of(options, "slow-machines")?;
+        let measured = slow::measure(options)?;
+        return target.show(&reports::slow::markdown(&measured), &measured);
     }
     if options.keys {
         return keys(options);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
 
+use crate::plan::slow::Situation;
 use crate::plan::system::Product;
 
 fn round_trip(text: &str) -> Result<Duration, &'static str> {
@@ -94,6 +95,28 @@ pub(crate) struct Options {
     /// With --distance: how many lone puts each machine gets.
     #[arg(long, value_name = "PUTS", default_value_t = 15, requires = "distance")]
     pub(crate) lone_puts: usize,
+    /// Measures instead what one slow or distant machine costs the callers of the others, and the
+    /// traffic between the machines, beside etcd. Needs root.
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "cells", "rounds", "baseline", "failover", "members", "distance", "grown", "keys",
+            "kubernetes", "large", "ten", "three", "from"
+        ]
+    )]
+    pub(crate) slow_machines: bool,
+    /// With --slow-machines: measures only these.
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', requires = "slow_machines")]
+    pub(crate) situations: Vec<Situation>,
+    /// With --slow-machines: how long a cluster may adapt to a change, before it is measured.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 30,
+        requires = "slow_machines",
+        value_parser = clap::value_parser!(u64).range(1..=3600)
+    )]
+    pub(crate) adaptation_seconds: u64,
     /// Measures instead what paxosd does at its beginning and with so many values: latencies,
     /// memory, disk, restarts, and a learner that starts from nothing.
     #[arg(

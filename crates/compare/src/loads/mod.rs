@@ -2,10 +2,11 @@
 //!
 //! - `driver`: runs callers for some time. `tally`: counts what they see.
 //! - `pauses`: notices when the machine stands still.
-//! - `targets`, `watch`, `writes`, `kubernetes`: the callers. `series`: their keys.
+//! - `targets`, `watch`, `writes`, `paced`, `kubernetes`: the callers. `series`: their keys.
 
 pub(crate) mod driver;
 pub(crate) mod kubernetes;
+pub(crate) mod paced;
 pub(crate) mod pauses;
 pub(crate) mod series;
 pub(crate) mod tally;

@@ -10,6 +10,7 @@ pub(crate) mod keys;
 pub(crate) mod kubernetes;
 pub(crate) mod list;
 pub(crate) mod members;
+pub(crate) mod slow;
 pub(crate) mod store;
 pub(crate) mod targets;
 mod text;

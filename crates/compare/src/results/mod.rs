@@ -5,6 +5,7 @@ pub(crate) mod failover;
 pub(crate) mod growth;
 pub(crate) mod kubernetes;
 pub(crate) mod members;
+pub(crate) mod slow;
 pub(crate) mod store;
 
 use std::collections::BTreeMap;

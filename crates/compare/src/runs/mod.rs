@@ -7,4 +7,5 @@ pub(crate) mod kubernetes;
 pub(crate) mod members;
 pub(crate) mod rounds;
 pub(crate) mod setup;
+pub(crate) mod slow;
 pub(crate) mod store;

@@ -68,7 +68,7 @@ fn run_directory(options: &Options) -> Result<PathBuf> {
 /// Runs `measure` on this very thread, for the kernel ends the servers when the thread that made
 /// them ends; and until a signal tells to stop, when what is dropped half-way kills the servers
 /// that it had started.
-pub(crate) fn carry_out(measure: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) fn carry_out<T>(measure: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

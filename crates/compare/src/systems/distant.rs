@@ -1,6 +1,6 @@
 //! Three members with etcd's flags, with a delay between them and slower syncs.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +23,36 @@ pub(crate) struct Member {
     _relay: Relay,
 }
 
+/// The flags of etcd that place one member. paxosd takes the same.
+pub(super) struct MemberFlags<'a> {
+    pub(super) name: &'a str,
+    pub(super) client: SocketAddr,
+    /// Where it listens for the other members, and where they call it.
+    pub(super) peer: SocketAddr,
+    pub(super) advertised_peer: SocketAddr,
+    pub(super) initial_cluster: &'a str,
+}
+
+impl MemberFlags<'_> {
+    /// The program of `system` and its arguments. The member keeps its data below `dir`/data.
+    pub(super) fn command(&self, system: System, programs: &Programs, dir: &Path) -> Vec<OsString> {
+        let Self { name, client, peer, advertised_peer, initial_cluster } = self;
+        let (program, verb) = match system.product() {
+            Product::Paxosd => (&programs.paxosd, "etcd"),
+            Product::Etcd | Product::Zookeeper => (&programs.etcd, ""),
+        };
+        let flags = format!(
+            "{verb} --name {name} --listen-client-urls http://{client} --advertise-client-urls \
+             http://{client} --listen-peer-urls http://{peer} --initial-advertise-peer-urls \
+             http://{advertised_peer} --initial-cluster {initial_cluster} --data-dir"
+        );
+        let mut words = vec![program.into()];
+        words.extend(flags.split_whitespace().map(OsString::from));
+        words.push(dir.join("data").join(name).into());
+        words
+    }
+}
+
 /// Starts the members in `dir`.
 pub(crate) fn start(
     (system, programs): (System, &Programs),
@@ -36,10 +66,6 @@ pub(crate) fn start(
         list.push(format!("m{number}=http://{}", relay.address()));
         places.push((format!("m{number}"), local(client), local(peer), relay));
     }
-    let (program, verb) = match system.product() {
-        Product::Paxosd => (&programs.paxosd, "etcd"),
-        Product::Etcd | Product::Zookeeper => (&programs.etcd, ""),
-    };
     // No library can slow the calls of a Go program. With -D, the member keeps its process id.
     let slow = format!(
         "-D -f --seccomp-bpf -o /dev/null -e signal=none -e trace=fsync,fdatasync \
@@ -47,16 +73,16 @@ pub(crate) fn start(
         sync.as_micros()
     );
     let launch = |(name, address, peer, relay): (String, SocketAddr, SocketAddr, Relay)| {
-        let flags = format!(
-            "{verb} --name {name} --listen-client-urls http://{address} --advertise-client-urls \
-             http://{address} --listen-peer-urls http://{peer} --initial-advertise-peer-urls \
-             http://{} --initial-cluster {} --data-dir",
-            relay.address(),
-            list.join(",")
-        );
-        let (data, log) = (dir.join("data").join(&name), dir.join(format!("{name}.log")));
-        let [before, after] = [&slow, &flags].map(|it| it.split_whitespace().map(OsStr::new));
-        let words = before.chain([program.as_os_str()]).chain(after).chain([data.as_os_str()]);
+        let flags = MemberFlags {
+            name: &name,
+            client: address,
+            peer,
+            advertised_peer: relay.address(),
+            initial_cluster: &list.join(","),
+        };
+        let command = flags.command(system, programs, dir);
+        let words = slow.split_whitespace().map(OsString::from).chain(command);
+        let log = dir.join(format!("{name}.log"));
         let server = Server::start(&name, log, Path::new("strace"), words)?;
         Ok(Member { server, address, _relay: relay })
     };

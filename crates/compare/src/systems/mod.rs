@@ -6,6 +6,7 @@ pub(crate) mod kubernetes;
 mod machines;
 mod paxosd;
 pub(crate) mod programs;
+pub(crate) mod routed;
 mod zookeeper;
 
 use std::cell::Cell as Counter;

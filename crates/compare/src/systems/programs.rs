@@ -48,8 +48,11 @@ impl Programs {
         let mut programs = Self { baseline: baseline.transpose()?, ..Self::default() };
         let mut missing = Missing::default();
         missing.look("setpriv", SETPRIV_PACKAGES);
-        if !options.distance.is_empty() {
+        if !options.distance.is_empty() || options.slow_machines {
             missing.look("strace", "strace");
+        }
+        if options.slow_machines {
+            missing.look("ip", "iproute2");
         }
         for product in products {
             match product {
