@@ -9,6 +9,7 @@
 mod backups;
 mod configuration;
 mod disks;
+mod distance;
 mod etcd;
 mod faults;
 mod grpc;
