@@ -5,7 +5,7 @@
 
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::paxos::machines::{File, LocalMemberTable};
-use paxosd_core::types::{Ballot, Epoch, Role};
+use paxosd_core::types::{Epoch, Role};
 use paxosd_storage::{DiskError, member_table};
 use tokio::sync::watch;
 
@@ -80,16 +80,6 @@ impl Shared {
     #[doc(hidden)]
     pub fn member_table(&self) -> Option<LocalMemberTable> {
         self.member_table.borrow().clone()
-    }
-
-    /// Returns whether the current epoch was begun by a leader with `ballot` or a higher ballot.
-    /// Returns `false` if the cluster has no table of machines.
-    pub(super) fn is_table_epoch_begun_since(&self, ballot: Ballot) -> bool {
-        self.member_table
-            .borrow()
-            .as_ref()
-            .and_then(|member_table| member_table.epoch().succession)
-            .is_some_and(|succession| succession.ballot >= ballot)
     }
 
     /// Updates the local member table from `epoch`, if that epoch is newer. The caller must know

@@ -137,9 +137,6 @@ pub struct Shared {
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     last_heard_at: Instant,
-    /// Whether the previous leader took this new ballot itself, only to change the cluster's table
-    /// of machines. Such a ballot does not count as a change of leader.
-    pub is_continued: bool,
 }
 
 /// The inboxes of this node's proposer, and of its gateway, which forwards callers' requests to the
@@ -266,27 +263,22 @@ impl Shared {
 
     /// Records that the proposer with `ballot` is leading. This is only a hint, for gossip and for
     /// display.
+    ///
+    /// Only a ballot of another proposer counts as a change of leader. A leader also takes a new
+    /// ballot to help a learner that lags behind, or to change the members.
     pub fn see_leader(&self, ballot: Ballot) {
-        let at = self.clock.now();
-        let mut is_continued = false;
-        let is_higher = self.leader.send_if_modified(|leader| {
+        let last_heard_at = self.clock.now();
+        self.leader.send_if_modified(|leader| {
             let known = leader.map(|seen| seen.ballot);
-            if Some(ballot) >= known {
-                is_continued = leader.is_some_and(|seen| {
-                    if seen.ballot == ballot {
-                        seen.is_continued
-                    } else {
-                        seen.ballot.proposer == ballot.proposer
-                            && self.is_table_epoch_begun_since(seen.ballot)
-                    }
-                });
-                *leader = Some(SeenLeader { ballot, last_heard_at: at, is_continued });
+            if Some(ballot) < known {
+                return false;
             }
+            if known.is_none_or(|known| known.proposer != ballot.proposer) {
+                self.metrics.leader_change();
+            }
+            *leader = Some(SeenLeader { ballot, last_heard_at });
             Some(ballot) > known
         });
-        if is_higher && !is_continued {
-            self.metrics.leader_change();
-        }
     }
 
     /// The highest ballot that was seen leading, even if that was long ago.
@@ -299,7 +291,7 @@ impl Shared {
     /// can be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
-        let SeenLeader { ballot, last_heard_at: at, .. } = (*self.leader.borrow())?;
+        let SeenLeader { ballot, last_heard_at: at } = (*self.leader.borrow())?;
         let timeout = Duration::from_millis(self.config().election.timeout_ms)
             * ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES;
         let leader = ballot.proposer.node();
@@ -408,5 +400,41 @@ impl Shared {
     #[must_use]
     pub fn chance_seed(&self) -> [u8; 32] {
         self.random_seed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_config::Env;
+    use paxosd_core::types::{Incarnation, ProposerId};
+
+    use super::*;
+    use crate::start::PreparedNode;
+
+    #[tokio::test]
+    async fn a_new_ballot_of_the_same_leader_is_not_a_change_of_leader() {
+        let shared = prepared_node().shared;
+        let changes_after = |round, proposer| {
+            let proposer = ProposerId(NodeId::new(proposer).unwrap());
+            shared.see_leader(Ballot { round, proposer, incarnation: Incarnation(1) });
+            let text = shared.metrics.text();
+            let value = |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
+            text.lines().find_map(value)
+        };
+        assert_eq!(changes_after(1, 1), Some(1));
+        assert_eq!(changes_after(2, 1), Some(1), "the leader repeats phase 1 for a learner");
+        assert_eq!(shared.leader_seen().unwrap().round, 2);
+        assert_eq!(changes_after(3, 2), Some(2));
+        assert_eq!(changes_after(2, 1), Some(2), "a late heartbeat of the former leader");
+        assert_eq!(changes_after(4, 1), Some(3));
+    }
+
+    fn prepared_node() -> PreparedNode {
+        let path = testkit::documents::path("config/cluster.yaml");
+        let config = Config::load(&path, &Env::new()).unwrap();
+        let me = config.named("client1").unwrap().clone();
+        let neighbours = Arc::new(Neighbours::new(BTreeSet::from([me.id])));
+        let failed = Failure { to: mpsc::channel(1).0, node: None };
+        PreparedNode::new(&config, me, Incarnation(1), neighbours, failed).unwrap()
     }
 }

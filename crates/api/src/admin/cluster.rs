@@ -9,7 +9,7 @@ use hyper::{Request, Response};
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::gossip::{NodeStatus, State, View};
 use paxosd_core::types::locks::Mutex;
-use paxosd_core::types::{Instant, NodeId};
+use paxosd_core::types::{Instant, NodeId, ProposerId};
 use paxosd_http::{Address, Body, Query, sse};
 use paxosd_node::advertised::client_urls;
 use paxosd_node::clock::rfc3339;
@@ -52,9 +52,17 @@ struct RecentChanges {
     restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
     /// The times at which the leader changed, oldest first.
     leader_changes: VecDeque<Instant>,
+    last_leader: Option<ProposerId>,
 }
 
 impl RecentChanges {
+    /// Records a change of leader, unless `leader` has only taken a new ballot.
+    fn observe_leader(&mut self, now: Instant, leader: ProposerId) {
+        if self.last_leader.replace(leader) != Some(leader) {
+            push_time_dropping_oldest(&mut self.leader_changes, now);
+        }
+    }
+
     /// Records a restart for each node whose incarnation (a random id of its process) has changed
     /// since the last call.
     fn observe_incarnations(
@@ -125,13 +133,9 @@ async fn record_restarts_and_leader_changes(
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
-                // Do not count a leader change if the same leader has merely resumed after changing
-                // the cluster's list of machines.
-                if leader.borrow().is_some_and(|it| it.is_continued) {
-                    continue;
+                if let Some(ballot) = shared.leader_seen() {
+                    recent_changes.lock().observe_leader(shared.clock.now(), ballot.proposer);
                 }
-                let mut recent_changes = recent_changes.lock();
-                push_time_dropping_oldest(&mut recent_changes.leader_changes, shared.clock.now());
             }
             () = sleep(RESTART_POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
@@ -292,5 +296,15 @@ mod tests {
             recent_changes.recent_counts(at(615)),
             (BTreeMap::from([(node, 1), (other, 0)]), 0)
         );
+    }
+
+    #[test]
+    fn only_another_proposer_counts_as_a_change_of_leader() {
+        let mut recent_changes = RecentChanges::default();
+        let now = Instant::from_nanos(0);
+        for leader in [1, 1, 1, 2, 2, 1] {
+            recent_changes.observe_leader(now, ProposerId(NodeId::new(leader).unwrap()));
+        }
+        assert_eq!(recent_changes.recent_counts(now).1, 3);
     }
 }

@@ -38,8 +38,8 @@ impl ClusterView<'_> {
         if changes >= LEADER_CHANGES_FOR_WARNING_MIN {
             let text = format!("The leader has changed {changes} times in ten minutes.");
             let advice = "Look for slow disks, a bad network, or machines without CPU time. \
-                          `paxosd logs` shows why each leader stepped down. Planned restarts and \
-                          changes of the members count too.";
+                          `paxosd logs` shows why each leader stepped down. Planned restarts \
+                          count too.";
             found
                 .confirmed
                 .push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));
