@@ -1,16 +1,20 @@
 //! Resolves host names for all links and HTTP calls of a process.
 //!
 //! At most one lookup runs for each name at a time, and it continues even if its callers give up.
-//! The last successful result is used only as a fallback, while lookups hang or fail temporarily. A
-//! definite "no such name" clears that result.
+//! While lookups hang or fail, callers get the last addresses that a lookup has found.
+//!
+//! Only a successful lookup replaces the addresses of a name. Even "no such name" does not clear
+//! them, because glibc also reports that during an outage of the name servers: it returns the error
+//! of the last source in `nsswitch.conf`. So an address may lead to a machine that is gone, or to
+//! another process. Links and calls verify which node responds, and [`Resolver::failure`] tells the
+//! diagnosis that a name no longer resolves.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use futures_util::future::select_ok;
 use paxosd_core::types::locks::Mutex;
 use tokio::sync::watch;
@@ -48,22 +52,16 @@ pub struct Resolver {
     look_up: fn(&str) -> LookupResult,
 }
 
-type LookupResult = Result<Vec<SocketAddr>, LookupFailure>;
-
-#[derive(Debug, Default)]
-struct LookupFailure {
-    /// The error message.
-    text: String,
-    /// Whether the name definitely does not exist, as opposed to a temporary failure.
-    is_no_such_name: bool,
-}
+/// The addresses that a lookup has found, or its error message.
+type LookupResult = Result<Vec<SocketAddr>, String>;
 
 /// The cached result for one host name, and the state of its lookups.
 #[derive(Debug, Default)]
 struct NameState {
     /// The last successful result. If it is empty, `last_error` has the reason.
     addresses: Vec<SocketAddr>,
-    last_error: String,
+    /// Why the last lookup failed, or `None` if it succeeded.
+    last_error: Option<String>,
     /// When the current lookup began, or `None` if no lookup is running.
     lookup_running_since: Option<Instant>,
     /// When the last lookup finished.
@@ -97,9 +95,10 @@ impl Resolver {
         };
         // After a timeout, the code below falls back to the last successful result.
         drop(timeout(wait_limit, name.wait_for(has_ended)).await);
-        let NameState { addresses, last_error: failure, .. } = &*name.borrow();
+        let NameState { addresses, last_error, .. } = &*name.borrow();
         if addresses.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::NotFound, failure.clone()));
+            let text = last_error.clone().unwrap_or_default();
+            return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         let mut found = addresses.clone();
         for address in &mut found {
@@ -116,6 +115,19 @@ impl Resolver {
             // Failures are ignored here, because the request that follows reports them.
             drop(timeout(LOOKUP_TIMEOUT, select_ok(lookups)).await);
         }
+    }
+
+    /// Returns the error of the last lookup of `host`, if that lookup has failed and callers
+    /// therefore get older addresses.
+    ///
+    /// In that case the name is also looked up again in the background. A process whose connections
+    /// stay open makes no other lookups, and would report the error long after the DNS is repaired.
+    #[doc(hidden)]
+    pub fn failure(&self, host: &str) -> Option<String> {
+        let name = self.names().get(host)?.subscribe();
+        let error = name.borrow().error_behind_fallback()?;
+        self.start_lookup(host);
+        Some(error)
     }
 
     /// Returns the names whose current or recent lookup is slow.
@@ -149,8 +161,7 @@ impl Resolver {
                     sender.send_modify(|state| state.on_lookup_result(found));
                 });
             if let Err(error) = spawned {
-                let failure = LookupFailure { text: error.to_string(), is_no_such_name: false };
-                name.send_modify(|state| state.on_lookup_result(Err(failure)));
+                name.send_modify(|state| state.on_lookup_result(Err(error.to_string())));
             }
         }
         name.subscribe()
@@ -166,14 +177,19 @@ impl NameState {
         self.last_lookup_duration = self.current_lookup_duration();
         self.last_lookup_ended_at = Some(Instant::now());
         self.lookup_running_since = None;
-        match found {
-            Ok(addresses) => self.addresses = addresses,
-            Err(LookupFailure { text, is_no_such_name }) => {
-                self.last_error = text;
-                // A temporary failure keeps the last successful result as a fallback.
-                self.addresses.retain(|_| !is_no_such_name);
+        self.last_error = match found {
+            Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
+            Ok(addresses) => {
+                self.addresses = addresses;
+                None
             }
-        }
+            Err(text) => Some(text),
+        };
+    }
+
+    /// Returns the error of the last lookup, if callers get older addresses instead of that error.
+    fn error_behind_fallback(&self) -> Option<String> {
+        self.last_error.clone().filter(|_| !self.addresses.is_empty())
     }
 
     /// Returns how long a caller should wait for the running lookup before it falls back to the
@@ -209,15 +225,10 @@ impl NameState {
     }
 }
 
-/// Looks up `host` with `getaddrinfo`. The standard library's lookup is not used, because its
-/// errors do not distinguish "no such name" from a name server that is down.
+/// Looks up `host` with `getaddrinfo`, so that the hosts file and `nsswitch.conf` apply.
 fn system_lookup(host: &str) -> LookupResult {
-    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| LookupFailure {
-        is_no_such_name: matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData),
-        text: error.to_string(),
-    })?;
-    Ok(found.flatten().map(|it| it.sockaddr).collect())
+    let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
+    Ok(found.collect())
 }
 
 #[cfg(test)]
@@ -229,23 +240,46 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_cached_result_is_used_only_while_lookups_hang_or_fail_temporarily() {
+    async fn only_a_successful_lookup_replaces_the_addresses() {
         static LOOKUPS: AtomicU8 = AtomicU8::new(0);
         let resolver = Resolver::with_lookup(|_| match LOOKUPS.fetch_add(1, Ordering::Relaxed) {
-            1 | 4 => Err(LookupFailure::default()),
-            3 => Err(LookupFailure { is_no_such_name: true, ..LookupFailure::default() }),
-            6 => loop {
+            0 | 2 | 4 => Err("no such name".to_owned()),
+            5 => Ok(Vec::new()),
+            7 => loop {
                 std::thread::park();
             },
             number => Ok(vec![([192, 0, 2, number], 0).into()]),
         });
-        for wanted in [Some(0), Some(0), Some(2), None, None, Some(5), Some(5), Some(5)] {
+        let expected = [None].into_iter().chain([1, 1, 3, 3, 3, 6, 6, 6].map(Some));
+        for wanted in expected {
             let wanted = wanted.map(|it| vec![([192, 0, 2, it], 80).into()]);
             for found in join_all([(); 5].map(|()| resolver.resolve("a.test", 80))).await {
                 assert_eq!(found.ok(), wanted);
             }
             tokio::time::sleep(LOOKUP_CACHE_TTL).await;
         }
-        assert_eq!(LOOKUPS.load(Ordering::Relaxed), 7);
+        assert_eq!(LOOKUPS.load(Ordering::Relaxed), 8);
+    }
+
+    #[tokio::test]
+    async fn a_failure_is_reported_until_the_name_resolves_again() {
+        static LOOKUPS: AtomicU8 = AtomicU8::new(0);
+        let resolver = Resolver::with_lookup(|_| match LOOKUPS.fetch_add(1, Ordering::Relaxed) {
+            1 => Err("no such name".to_owned()),
+            _ => Ok(vec![([192, 0, 2, 1], 0).into()]),
+        });
+        assert_eq!(resolver.failure("a.test"), None);
+        for wanted in [None, Some("no such name")] {
+            resolver.resolve("a.test", 80).await.unwrap();
+            assert_eq!(resolver.failure("a.test").as_deref(), wanted);
+            tokio::time::sleep(LOOKUP_CACHE_TTL).await;
+        }
+        // No caller resolves the name any more.
+        let recovery = async {
+            while resolver.failure("a.test").is_some() {
+                tokio::time::sleep(LOOKUP_CACHE_TTL).await;
+            }
+        };
+        timeout(Duration::from_secs(30), recovery).await.unwrap();
     }
 }

@@ -111,6 +111,10 @@ pub struct Brief {
     pub backlog_ms: Option<u64>,
     /// The hosts whose DNS lookups take seconds on this node.
     pub slow_names: Vec<String>,
+    /// The hosts of the cluster that no longer resolve on this node, each with the error of its
+    /// last lookup. The node uses their last addresses.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing_names: BTreeMap<String, String>,
     /// How long ago the node's process last received corrupted bytes on a link.
     pub link_damage_age_s: Option<u64>,
     /// How long a disk sync currently takes, in milliseconds. That is the age of a hanging sync, or

@@ -1,5 +1,9 @@
 //! Checks whether the DNS explains why nodes did not respond. If a host resolves slowly or not at
 //! all, the usual advice to restart the node would not help.
+//!
+//! The resolver keeps the last addresses of a name that no longer resolves, such as that of a
+//! deleted pod. Such an address may be silent, or may belong to another process by now. In both
+//! cases the node is reported as down, and its host as unresolved.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +11,9 @@ use paxosd_http::resolver::{LOOKUP_TIMEOUT, RESOLVER};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ask::{QueriedNode, QueryFailure};
+use super::ask::{
+    ACCESS_CHECK_NAME, ADDRESS_CHECK_NAME, PROGRAM_CHECK_NAME, QueriedNode, QueryFailure,
+};
 use super::cluster::{Finding, Severity};
 use super::{Kind, NODE_RESPONSE_TIMEOUT};
 
@@ -24,9 +30,9 @@ pub(super) struct DnsLookups {
 }
 
 impl DnsLookups {
-    /// Resolves the hosts of those `nodes` that did not respond.
+    /// Resolves the hosts of those `nodes` that did not respond themselves.
     pub(super) async fn resolve_silent_hosts(nodes: &[QueriedNode]) -> Self {
-        let silent = nodes.iter().filter(|node| node.is_unreachable() && node.target.has_address());
+        let silent = nodes.iter().filter(|node| is_absent(node) && node.target.has_address());
         let mut lookups = JoinSet::new();
         let known_slow = RESOLVER.slow_names();
         for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
@@ -41,6 +47,9 @@ impl DnsLookups {
             match result {
                 Err(_) => found.timed_out_hosts.insert(host),
                 Ok(Err(_)) => found.unresolved_hosts.insert(host),
+                Ok(Ok(_)) if RESOLVER.failure(&host).is_some() => {
+                    found.unresolved_hosts.insert(host)
+                }
                 Ok(Ok(_)) if slow_hosts.contains(&host) && !known_slow.contains(&host) => {
                     found.hosts_resolved_too_late.insert(host)
                 }
@@ -57,11 +66,11 @@ impl DnsLookups {
     }
 
     /// Marks the nodes whose host name did not resolve as down. They would otherwise count as
-    /// hanging, although the request never reached them.
+    /// hanging or as misconfigured, although the request never reached them.
     pub(super) fn mark_unresolved_as_down(&self, mut nodes: Vec<QueriedNode>) -> Vec<QueriedNode> {
         let unresolved = &self.unresolved_hosts | &self.timed_out_hosts;
         for node in nodes.iter_mut().filter(|node| unresolved.contains(&node.target.ask_at.host)) {
-            if matches!(node.result, Err(QueryFailure::Unresponsive)) {
+            if is_absent(node) && !matches!(node.result, Err(QueryFailure::Joining)) {
                 node.result = Err(QueryFailure::Down);
             }
         }
@@ -72,8 +81,9 @@ impl DnsLookups {
     /// so, and that should replace all other findings.
     pub(super) fn all_unresolved_finding(&self, nodes: &[QueriedNode]) -> Option<Finding> {
         let unresolved = &self.unresolved_hosts | &self.timed_out_hosts;
-        let are_all_unresolved =
-            nodes.iter().all(|node| unresolved.contains(&node.target.ask_at.host));
+        let are_all_unresolved = nodes
+            .iter()
+            .all(|node| is_absent(node) && unresolved.contains(&node.target.ask_at.host));
         let mut finding = self.finding(nodes).filter(|_| are_all_unresolved)?;
         finding.text.push_str(" So no node could be asked, and the cluster may well work.");
         Some(Finding { severity: Severity::Error, ..finding })
@@ -97,6 +107,13 @@ impl DnsLookups {
     }
 }
 
+/// Returns whether `node` has not responded at its address: nothing has responded there, or a
+/// process that has not identified itself as that node.
+fn is_absent(node: &QueriedNode) -> bool {
+    let identity_checks = [ADDRESS_CHECK_NAME, PROGRAM_CHECK_NAME, ACCESS_CHECK_NAME];
+    node.result.is_err() || identity_checks.iter().any(|check| node.fails_health_check(check))
+}
+
 /// Returns a finding if DNS lookups of this process are slow.
 #[must_use]
 pub fn own_slow_lookups() -> Option<Finding> {
@@ -115,7 +132,7 @@ pub(super) fn slow_lookups_finding(
 }
 
 /// Builds a finding about the DNS that concerns the `nodes` on these `hosts`.
-fn host_finding(
+pub(super) fn host_finding(
     hosts: &BTreeSet<String>,
     nodes: &[QueriedNode],
     text: String,
@@ -132,6 +149,29 @@ fn host_finding(
     }
 }
 
-fn join_with_commas(hosts: &BTreeSet<String>) -> String {
+pub(super) fn join_with_commas(hosts: &BTreeSet<String>) -> String {
     hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_http::OtherCluster;
+
+    use super::*;
+    use crate::fixture::{healthy, with, with_failed_check};
+
+    #[test]
+    fn a_node_is_down_if_its_name_is_gone_and_another_process_has_its_last_address() {
+        let other = OtherCluster::Name { found: "y".to_owned(), wanted: "x".to_owned() };
+        let nodes = with(healthy(), "learner1", |it| it.result = Err(QueryFailure::Foreign(other)));
+        let nodes = with_failed_check(nodes, "learner2", ADDRESS_CHECK_NAME, "client1 answers");
+        // All nodes of the fixture have the same host.
+        let unresolved_hosts = BTreeSet::from([nodes[0].target.ask_at.host.clone()]);
+        let lookups = DnsLookups { unresolved_hosts, ..DnsLookups::default() };
+        assert_eq!(lookups.all_unresolved_finding(&nodes), None, "most nodes have responded");
+        let nodes = lookups.mark_unresolved_as_down(nodes);
+        let down = nodes.iter().filter(|node| matches!(node.result, Err(QueryFailure::Down)));
+        let names: Vec<_> = down.map(|node| &node.target.name).collect();
+        assert_eq!(names, ["learner1", "learner2"]);
+    }
 }

@@ -1,6 +1,7 @@
 //! Serves the short forms of `/view-logs`, for tools that poll the status of the cluster. These
 //! tools query all nodes every second, so the responses must be cheap to build.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -167,6 +168,7 @@ impl AdminService {
             backlog_ms,
             round_trips_us: shared.metrics.round_trips().micros(),
             slow_names: RESOLVER.slow_names(),
+            failing_names: self.failing_names(),
             link_damage_age_s: damaged_records().map(|(_, age)| age.as_secs()),
             ..role_fields
         })
@@ -178,6 +180,13 @@ impl AdminService {
         let mut all = self.shared.ports.used();
         all.extend((self.shared.me.role == Role::Client).then(watches_used));
         all
+    }
+
+    /// Returns the configured hosts that no longer resolve, each with the error of its last lookup.
+    fn failing_names(&self) -> BTreeMap<String, String> {
+        let config = self.shared.config();
+        let hosts = config.nodes.iter().map(|node| &node.host);
+        hosts.filter_map(|host| Some((host.clone(), RESOLVER.failure(host)?))).collect()
     }
 
     /// Returns the ids of the nodes to which this node has a working connection.

@@ -1,6 +1,6 @@
 //! Findings about the network between the nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::words::{command_argument, join_names};
 use super::{ClusterView, Findings, Kind, finding};
@@ -23,9 +23,13 @@ const WRITES_WAIT_KIND: &str = "writes_wait";
 const ROUND_TRIP_GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
-    /// Reports slow DNS lookups, corrupted bytes on links, a distant leader, and queued writes.
+    /// Reports slow or failing DNS lookups, corrupted bytes on links, a distant leader, and queued
+    /// writes.
     pub(super) fn check_network(&self, found: &mut Findings) {
-        found.confirmed.extend(self.slow_dns_finding());
+        match self.slow_dns_finding() {
+            Some(slow) => found.confirmed.push(slow),
+            None => found.tentative.extend(self.failing_dns_finding()),
+        }
         found.confirmed.extend(self.link_corruption_finding());
         found.tentative.extend(self.distant_leader_finding());
         found.tentative.extend(self.queued_writes_finding());
@@ -85,6 +89,25 @@ impl ClusterView<'_> {
         let names: BTreeSet<_> =
             states.flat_map(|state| state.slow_names.iter().cloned()).collect();
         hosts::slow_lookups_finding(&names, self.nodes)
+    }
+
+    /// Reports the hosts that nodes reach only because they remember the last addresses.
+    fn failing_dns_finding(&self) -> Option<Finding> {
+        let has_failures =
+            |node: &&QueriedNode| node.state().is_some_and(|it| !it.failing_names.is_empty());
+        let affected: Vec<_> = self.nodes.iter().filter(has_failures).collect();
+        let states = affected.iter().filter_map(|node| node.state());
+        let failures: BTreeMap<_, _> = states.flat_map(|state| &state.failing_names).collect();
+        let (_, error) = failures.first_key_value()?;
+        let names: BTreeSet<String> = failures.keys().copied().cloned().collect();
+        let (subject, verb) = self.subject_and_verb(&affected, "uses", "use");
+        let text = format!(
+            "The DNS has no address for {} ({error}). {subject} {verb} the last known addresses.",
+            hosts::join_with_commas(&names),
+        );
+        let advice = "Check the DNS, and the name servers in /etc/resolv.conf. Let the nodes run \
+                      meanwhile: a restart forgets the addresses.";
+        Some(hosts::host_finding(&names, self.nodes, text, advice))
     }
 
     /// Reports the nodes that have recently received corrupted bytes from other nodes.

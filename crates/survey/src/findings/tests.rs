@@ -697,3 +697,14 @@ fn syncs_that_hang_are_an_error_if_each_quorum_needs_one() {
     let two = hang(one, "acceptor2");
     assert!(!can_write(&two) && only(&two).severity == Severity::Error);
 }
+
+#[test]
+fn a_failing_dns_is_reported_while_the_last_addresses_work() {
+    let nodes = with(healthy(), "client1", |node| {
+        let failing_names = &mut node.result.as_mut().unwrap().state.failing_names;
+        failing_names.insert("a.test".to_owned(), "no such name".to_owned());
+    });
+    let text =
+        "The DNS has no address for a.test (no such name). client1 uses the last known addresses.";
+    assert_says(&only(&nodes), Kind::HostUnresolved, text, "Check the DNS");
+}
