@@ -50,7 +50,8 @@ deploy_edit() {
 # elections count for ten minutes, together with the changes of the members.
 findings() {
     { paxosd_in client1 why --output json || true; } | jq -r '[.findings[] |
-        select(.kind | IN("leader_changes", "slow_disk", "disk_filling") | not)] | "findings: \(.)"'
+        select(.kind | IN("leader_changes", "slow_disk", "process_stalls", "disk_filling") | not)] |
+        "findings: \(.)"'
 }
 
 # edit_under_load: a typo, four more nodes, and four fewer. No other node restarts.

@@ -68,16 +68,29 @@ impl Clock {
     }
 }
 
-/// Sleeps until the next tick of a process-wide one-second schedule, skipping a tick that is less
-/// than half a second away.
+/// The time between two ticks of the process-wide schedule.
+///
+/// It is slightly longer than a second, because the delays of the ticks show whether the process
+/// stalls. A CPU limit stops a process in periods of 100 ms, and ticks that are exactly a second
+/// apart could all fall into the part of the period in which the process runs.
+const TICK_PERIOD_MS: u64 = 1037;
+
+/// Sleeps until the [`next_tick`], which takes about a second.
 ///
 /// All tasks that poll once a second use this function, so together they wake an idle process only
 /// once a second.
 pub(super) async fn sleep_until_next_second() {
+    tokio::time::sleep_until(next_tick()).await;
+}
+
+/// Returns the next tick of the process-wide schedule, skipping a tick that is less than half a
+/// period away.
+pub(super) fn next_tick() -> tokio::time::Instant {
     static FIRST_CALLED_AT: LazyLock<tokio::time::Instant> =
         LazyLock::new(tokio::time::Instant::now);
-    let passed = (FIRST_CALLED_AT.elapsed() + Duration::from_millis(500)).as_secs();
-    tokio::time::sleep_until(*FIRST_CALLED_AT + Duration::from_secs(passed + 1)).await;
+    let elapsed_ms = u64::try_from(FIRST_CALLED_AT.elapsed().as_millis()).unwrap_or_default();
+    let ticks = (elapsed_ms + TICK_PERIOD_MS / 2) / TICK_PERIOD_MS + 1;
+    *FIRST_CALLED_AT + Duration::from_millis(ticks * TICK_PERIOD_MS)
 }
 
 fn read_clock_us(clock: ClockId) -> u64 {

@@ -60,6 +60,8 @@ pub mod ring;
 mod roles;
 pub mod shared;
 #[doc(hidden)]
+pub mod slowness;
+#[doc(hidden)]
 pub mod start;
 pub mod tasks;
 pub mod telemetry;

@@ -27,6 +27,7 @@ use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
 use super::proposer::ProposerHandle;
 use super::reload::FileText;
+use super::slowness::Slowness;
 
 /// The nodes of this process, the handles of those that have started, and the resources that they
 /// share.
@@ -60,6 +61,9 @@ pub struct Neighbours {
     pub(super) config_file_text: Polled<FileText>,
     /// The process's memory limit, read once for all nodes of the process.
     pub(super) memory_limit_bytes: Polled<u64>,
+    /// The recent stalls and packet loss of this process.
+    #[doc(hidden)]
+    pub slowness: Slowness,
 }
 
 /// The channels of a started node of this process.
@@ -81,6 +85,7 @@ impl Neighbours {
             gossip_pool: SharedPool::default(),
             config_file_text: Polled::new(),
             memory_limit_bytes: Polled::new(),
+            slowness: Slowness::default(),
             nodes,
             started_nodes: RwLock::default(),
             machine_states: Mutex::default(),

@@ -418,7 +418,8 @@ mod tests {
             let proposer = ProposerId(NodeId::new(proposer).unwrap());
             shared.see_leader(Ballot { round, proposer, incarnation: Incarnation(1) });
             let text = shared.metrics.text();
-            let value = |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
+            let value =
+                |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
             text.lines().find_map(value)
         };
         assert_eq!(changes_after(1, 1), Some(1));

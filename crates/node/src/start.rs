@@ -213,6 +213,7 @@ impl PreparedNode {
         machines::start(&shared);
         super::archive_reports::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
+        super::slowness::start(&shared);
         let serving = TaskTracker::new();
         let span = Span::current();
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, link_event_task: watcher })

@@ -10,6 +10,7 @@ use super::capacity::Capacity;
 use super::cluster::{Archived, Destination};
 use super::files::FileReport;
 use super::limits::Used;
+use super::slowness::{LinkLoss, Stalls};
 use super::{ControllerReport, PendingEdit, TableReport};
 
 /// The fields of `/view-logs?brief=true`, for all roles. A field has its default value if it
@@ -120,6 +121,13 @@ pub struct Brief {
     /// How long a disk sync currently takes, in milliseconds. That is the age of a hanging sync, or
     /// else the duration of the faster of the last two syncs.
     pub sync_ms: u64,
+    /// The median time of the node's recent syncs, or 0 if there were too few. Older nodes do not
+    /// send this.
+    pub recent_sync_ms: Option<u64>,
+    /// How punctually the node's process has recently run. Older nodes do not send this.
+    pub stalls: Option<Stalls>,
+    /// The recent packet loss from the node's process to each other process.
+    pub link_losses: Vec<LinkLoss>,
     /// The duplicate processes that this node refuses: processes that claim the id of another node.
     pub twins: Vec<DuplicateProcess>,
     pub first_unchosen_slot: Option<u64>,

@@ -41,6 +41,8 @@ mod members;
 mod members_response;
 mod progress;
 mod sample;
+#[doc(hidden)]
+pub mod slowness;
 mod surveyor;
 mod table;
 
@@ -60,6 +62,8 @@ pub use edit::PendingEdit;
 #[doc(hidden)]
 pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
+#[doc(hidden)]
+pub use findings::SLOW_SYNC_MS;
 #[doc(hidden)]
 pub use hosts::own_slow_lookups;
 pub use live::{Live, Source};

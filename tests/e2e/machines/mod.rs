@@ -27,7 +27,7 @@ mod restore_steps;
 mod restores;
 mod serving;
 pub(crate) mod site;
-mod slow;
+pub(crate) mod slow;
 mod starts;
 mod stored;
 mod stored_rotation;

@@ -16,7 +16,7 @@ use super::site::{Site, text};
 use crate::security::permissions::base64;
 
 /// Each sync waits for the milliseconds in the file `delay`.
-const SLOW_SYNCS: &str = r#"#include <stdio.h>
+pub(crate) const SLOW_SYNCS: &str = r#"#include <stdio.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 int fdatasync(int file) {
@@ -169,7 +169,7 @@ fn with_machines(script: &str) -> String {
 }
 
 /// What `script` prints, with a network, mounts and processes of its own. It must succeed.
-pub(super) fn in_namespaces(script: &str) -> String {
+pub(crate) fn in_namespaces(script: &str) -> String {
     let (site, mut command) = (Site::new(), Command::new("timeout"));
     command.args(["-s", "KILL", "120", "unshare", "-rnmp", "--kill-child", "--mount-proc"]);
     command.args(["sh", "-ec", script]).current_dir(site.path("")).env("no_proxy", "*");

@@ -100,3 +100,31 @@ fn nodes_of_the_released_version_are_surveyed_too() {
         (survey["values"][0]["text"] == "\"a\"").then_some(())
     });
 }
+
+#[test]
+fn a_leader_that_takes_a_new_ballot_is_not_counted_again() {
+    let cluster = Cluster::ten_with(|config| {
+        config.api.admin_calls = true;
+        // A slow computer must not cause a real election.
+        config.election.timeout_ms = 3000;
+    });
+    cluster.wait_for_format();
+    let metric = |name: &str| {
+        let text = cluster.node_caller("client1").text("/metrics").unwrap();
+        let value = text.lines().find_map(|line| line.strip_prefix(&format!("paxosd_{name} ")));
+        value.unwrap().parse::<u64>().unwrap()
+    };
+    let leader =
+        cluster.poll("client1 knows the leader", || Some(metric("leader_id")).filter(|id| *id > 0));
+    let round = metric("ballot_round");
+    let changes = metric("leader_changes_total");
+
+    // The leader begins the epoch of the new members with a new ballot.
+    let mut remove = std::process::Command::new(testkit::program());
+    remove.args(["members", "remove", "acceptor3"]).env("PAXOSD_CONFIG", cluster.config_file());
+    let output = remove.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    cluster.poll("client1 sees the new ballot", || (metric("ballot_round") > round).then_some(()));
+
+    assert_eq!((metric("leader_id"), metric("leader_changes_total")), (leader, changes));
+}

@@ -5,3 +5,4 @@ mod bench;
 mod cluster_status;
 mod diagnosis;
 mod long_operation;
+mod slowness;

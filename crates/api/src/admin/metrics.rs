@@ -18,6 +18,7 @@ impl AdminService {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());
+        metrics.slowness().update(&self.shared);
         metrics.archive().max_age_s.set(self.shared.config().backup.max_age_s);
         gauges.format_version_allowed.set(self.shared.config().cluster.format_max);
         let leader = self.shared.leader_node();

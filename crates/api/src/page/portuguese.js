@@ -276,6 +276,14 @@ export const FINDINGS = {
         "Cada gravação espera pelos discos da maioria. Descubra o que mais usa este disco, ou use " +
             "um mais rápido.",
     ],
+    process_stalls: (nodes, value) => [
+        `O processo de ${all(nodes)} fica parado com frequência: seus temporizadores atrasam ${value} ms.`,
+        "Aumente ou remova o limite de CPU. Sem limite, procure outros processos ocupados, ou swap.",
+    ],
+    packet_loss: (nodes, value) => [
+        `A rede entre ${all(nodes)} perde até ${value}% dos pacotes.`,
+        "Verifique as placas de rede, os cabos e os switches. `paxosd why` diz quais são os enlaces.",
+    ],
     other_cluster: (nodes) => [
         `No endereço de ${all(nodes)} responde um nó de outro cluster.`,
         "Corrija o endereço na configuração.",

@@ -25,6 +25,7 @@ mod duplicates;
 mod inbound;
 mod outbound;
 mod socket;
+mod tcp_counters;
 mod trunk;
 
 use std::collections::BTreeMap;
@@ -43,12 +44,14 @@ use paxosd_core::gossip::Admitted;
 use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
 use socket2::{SockRef, TcpKeepalive};
+#[doc(hidden)]
+pub use tcp_counters::TcpCounters;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
 #[doc(hidden)]
-pub use trunk::{Trunks, damaged_records};
+pub use trunk::{OutboundConnection, Trunks, damaged_records};
 
 use super::address::Address;
 use super::identity::CLUSTER_NAME_HEADER;

@@ -1,6 +1,8 @@
 //! A histogram of durations. Unlike the histogram of `prometheus_client`, it lets a node read the
-//! bucket counts, to include them in its status report.
+//! bucket counts, to include them in its status report. The durations of the last disk syncs are
+//! also kept individually, because a histogram does not show how slow a disk is now.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
@@ -68,8 +70,8 @@ impl EncodeMetric for DurationHistogram {
     }
 }
 
-/// The durations of the last two disk syncs, and the start of the sync that is running. Clones
-/// share this state.
+/// The durations of the last disk syncs, and the start of the sync that is running. Clones share
+/// this state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSyncs(Arc<Mutex<SyncTimes>>);
 
@@ -81,6 +83,40 @@ struct SyncTimes {
     ended_at: Option<Instant>,
     /// When the journal began the write and sync that is still running, if there is one.
     running_since: Option<Instant>,
+    recent: RecentSyncs,
+}
+
+/// The end and the duration of the last syncs of the journal and of the disk probe, oldest first.
+#[derive(Debug, Default)]
+struct RecentSyncs(VecDeque<(Instant, Duration)>);
+
+impl RecentSyncs {
+    /// How many syncs are kept. So five syncs are enough for the median to follow a change.
+    const COUNT_MAX: usize = 9;
+
+    /// Fewer syncs have no median, because they may be outliers.
+    const COUNT_MIN: usize = 3;
+
+    /// Older syncs are ignored.
+    const AGE_MAX: Duration = Duration::from_secs(15);
+
+    fn push(&mut self, ended_at: Instant, took: Duration) {
+        if self.0.len() == Self::COUNT_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((ended_at, took));
+    }
+
+    /// Returns the median duration. Of an even number, that is the shorter of the middle two.
+    fn median(&self, now: Instant) -> Option<Duration> {
+        let recent = self.0.iter().filter(|(ended_at, _)| now - *ended_at < Self::AGE_MAX);
+        let mut durations: Vec<Duration> = recent.map(|(_, took)| *took).collect();
+        if durations.len() < Self::COUNT_MIN {
+            return None;
+        }
+        durations.sort_unstable();
+        durations.get((durations.len() - 1) / 2).copied()
+    }
 }
 
 impl LastSyncs {
@@ -94,7 +130,19 @@ impl LastSyncs {
     pub(super) fn observe(&self, took: Duration) {
         let mut last = self.0.lock();
         last.last_two_durations = [last.last_two_durations[1], took];
-        last.ended_at = Some(Instant::now());
+        let now = Instant::now();
+        last.ended_at = Some(now);
+        last.recent.push(now, took);
+    }
+
+    /// Records the duration of a sync of the disk probe, which counts only for the median.
+    pub(super) fn observe_probe(&self, took: Duration) {
+        self.0.lock().recent.push(Instant::now(), took);
+    }
+
+    /// Returns the median duration of the recent syncs, or zero if there were too few.
+    pub(super) fn recent_median(&self) -> Duration {
+        self.0.lock().recent.median(Instant::now()).unwrap_or_default()
     }
 
     /// Records when the running disk sync began. `None` means that no sync is running.
@@ -116,5 +164,26 @@ impl LastSyncs {
         hanging
             .max(recent.map(|_| last.last_two_durations[0].min(last.last_two_durations[1])))
             .unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_follows_the_last_syncs_and_ignores_outliers() {
+        let now = Instant::now();
+        let mut syncs = RecentSyncs::default();
+        let mut median_ms_after = |durations_ms: &[u64]| {
+            durations_ms.iter().for_each(|ms| syncs.push(now, Duration::from_millis(*ms)));
+            syncs.median(now).map(|median| median.as_millis())
+        };
+        assert_eq!(median_ms_after(&[900, 900]), None);
+        assert_eq!(median_ms_after(&[1; 1000]), Some(1));
+        assert_eq!(median_ms_after(&[300; 4]), Some(1));
+        assert_eq!(median_ms_after(&[300]), Some(300));
+        assert_eq!(median_ms_after(&[2; 5]), Some(2));
+        assert_eq!(syncs.median(now + RecentSyncs::AGE_MAX), None);
     }
 }

@@ -11,6 +11,7 @@ mod files;
 mod grpc;
 mod network;
 mod process;
+mod slowness;
 mod traffic;
 mod watches;
 
@@ -45,6 +46,8 @@ pub use self::files::FileMetrics;
 pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
 #[doc(hidden)]
 pub use self::network::RoundTrips;
+#[doc(hidden)]
+pub use self::slowness::SlownessGauges;
 pub(crate) use self::traffic::Traffic;
 pub use self::watches::WatchMetrics;
 
@@ -113,7 +116,7 @@ pub struct Metrics {
     journal_turn_durations: DurationHistogram,
     /// How long the disk syncs of the journal took.
     disk_sync_durations: DurationHistogram,
-    /// The durations of the last two disk syncs, and the start of the running sync.
+    /// The durations of the last disk syncs, and the start of the running sync.
     last_syncs: LastSyncs,
     /// The round-trip times from this proposer to the acceptors.
     round_trips: RoundTrips,
@@ -137,6 +140,7 @@ pub struct Metrics {
     capacity: CapacityGauges,
     /// The metrics of damaged files and a full disk.
     files: FileMetrics,
+    slowness: SlownessGauges,
     grpc: GrpcMetrics,
 }
 
@@ -256,6 +260,7 @@ impl Metrics {
             gauges: Gauges::default(),
             capacity: CapacityGauges::default(),
             files: FileMetrics::default(),
+            slowness: SlownessGauges::default(),
             grpc: GrpcMetrics::new(),
             registry: Arc::default(),
         };
@@ -312,7 +317,7 @@ impl Metrics {
         );
         registry.register(
             "leader_changes",
-            "New leaders that this node has seen",
+            "Changes of the leader that this node has seen",
             metrics.leader_changes.clone(),
         );
         let dropped = super::telemetry::LINES_DROPPED.clone();
@@ -327,6 +332,7 @@ impl Metrics {
         metrics.gauges.register(&mut registry);
         metrics.capacity.register(&mut registry);
         metrics.files.register(&mut registry);
+        metrics.slowness.register(&mut registry);
         registry.register_collector(Box::new(network::NetworkMetrics(metrics.round_trips.clone())));
         LazyLock::force(&process::PROCESS_START_UNIX_S);
         Self { registry: Arc::new(registry), ..metrics }
@@ -401,6 +407,24 @@ impl Metrics {
     #[must_use]
     pub fn sync_time(&self) -> Duration {
         self.last_syncs.estimated_sync_duration()
+    }
+
+    /// Returns the median time of the recent disk syncs, or zero if there were too few.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recent_sync_time(&self) -> Duration {
+        self.last_syncs.recent_median()
+    }
+
+    /// Records the time of a sync that has only tested the disk.
+    pub(crate) fn probe_sync(&self, took: Duration) {
+        self.last_syncs.observe_probe(took);
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn slowness(&self) -> &SlownessGauges {
+        &self.slowness
     }
 
     #[doc(hidden)]

@@ -10,6 +10,7 @@
 //! - `damage`: damaged files and lost values.
 //! - `copies`: too few learners count as copies of the data.
 //! - `nodes`: problems of single nodes.
+//! - `slowness`: slow disks, processes that stall, and links that lose packets.
 //! - `machines`: machines whose nodes are all down.
 //! - `setup`: configuration files, versions and restarts.
 //! - `controller`: what the Kubernetes controller reports.
@@ -21,7 +22,7 @@
 //! - `table`: machines that are being added, moved or removed.
 //! - `joining`: new machines that do not find their cluster.
 //! - `helm`: a quorum that a rollback of the Helm release has taken.
-//! - `network`: slow DNS, corrupted bytes, a distant leader, and queued writes.
+//! - `network`: slow or failing DNS, corrupted bytes, a distant leader, and queued writes.
 //! - `limits`: connections or watches that are nearly used up.
 //! - `archive`: an outdated archive.
 //! - `promise`: proof of redundancy, before the report says "All is well".
@@ -45,6 +46,7 @@ mod nodes;
 mod promise;
 mod restores;
 mod setup;
+mod slowness;
 mod space;
 mod table;
 #[cfg(test)]
@@ -57,6 +59,7 @@ use std::collections::BTreeMap;
 use paxosd_core::types::{NodeId, Role};
 
 pub(super) use self::credentials::Credentials;
+pub use self::slowness::SLOW_SYNC_MS;
 use super::ask::QueriedNode;
 use super::cluster::{Finding, Severity, Votes};
 use super::progress::NodeActivity;
@@ -144,7 +147,7 @@ kinds! {
     StoreFilling = "store_filling", Warning;
     /// The disk of a node is nearly full.
     DiskFilling = "disk_filling", Warning;
-    /// The disk of an acceptor is slow.
+    /// The disk of an acceptor or a learner is slow.
     SlowDisk = "slow_disk", Warning;
     /// A node of another cluster responds at the address of one of this cluster's nodes.
     OtherCluster = "other_cluster", Warning;
@@ -255,6 +258,7 @@ impl ClusterView<'_> {
         self.check_write_risks(&mut found);
         self.check_unhealthy_nodes(&mut found);
         self.check_slow_nodes(&mut found);
+        self.check_slowness(&mut found);
         self.check_space(&mut found);
         self.check_limits(&mut found);
         self.check_damage(&mut found);

@@ -21,13 +21,6 @@ const VALUES_BEHIND_FOR_WARNING_MIN: u64 = 1000;
 /// A learner is reported as behind only if it needs at least this many seconds to catch up.
 const CATCH_UP_SECONDS_FOR_WARNING_MIN: f64 = 2.0;
 
-/// A disk is reported as slow if its median sync takes at least this long.
-const SLOW_SYNC_MS: f64 = 200.0;
-
-/// The median sync time of a disk is used only if at least this many syncs were measured since the
-/// previous query.
-const SYNCS_FOR_MEDIAN_MIN: u64 = 5;
-
 impl ClusterView<'_> {
     /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. A
     /// missing quorum or leader is reported separately.
@@ -260,8 +253,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
 
-    /// Reports learners that are far behind, slow disks, acceptors and client nodes that are cut
-    /// off from the leader, and nodes that are reached only through a relay.
+    /// Reports learners that are far behind, acceptors and client nodes that are cut off from the
+    /// leader, and nodes that are reached only through a relay.
     pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
         for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
             let rate = self.activity.get(&node.target.id).map_or(0.0, NodeActivity::values_per_s);
@@ -271,26 +264,6 @@ impl ClusterView<'_> {
                 && seconds >= CATCH_UP_SECONDS_FOR_WARNING_MIN
             {
                 found.tentative.push(self.learner_behind_finding(node));
-            }
-        }
-        for node in self.voting_acceptors().filter(|_| self.hanging_disks_finding().is_none()) {
-            let syncs = self.activity.get(&node.target.id).map(|it| &it.syncs);
-            let median = syncs
-                .filter(|it| it.count() >= SYNCS_FOR_MEDIAN_MIN)
-                .and_then(|it| it.quantile_ms(0.5));
-            // A very slow disk finishes too few syncs between two queries for a median, so fall
-            // back to the node's latest sync time.
-            let last = node
-                .state()
-                .map(|state| count_as_f64(state.sync_ms))
-                .filter(|ms| *ms >= 2.0 * SLOW_SYNC_MS);
-            if let Some(median) = median.or(last).filter(|ms| *ms >= SLOW_SYNC_MS) {
-                let ms = format!("{median:.0}");
-                let text = format!("The disk of {} needs {ms} ms for a sync.", node.target.name);
-                let advice = "Every write waits for the disks of a majority. Find out what else \
-                              uses this disk, or move the acceptor to a faster one.";
-                let finding = finding(Kind::SlowDisk, &[node], text, advice);
-                found.tentative.push(finding.with_value(ms.parse().unwrap_or(0)));
             }
         }
         found.tentative.extend(self.acceptors_cut_off_finding());

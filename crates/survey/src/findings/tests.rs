@@ -12,6 +12,7 @@ use crate::ask::QueryFailure;
 use crate::cluster::Machine;
 use crate::fixture::{healthy, nodes_with_states, plan, report, with, with_failed_check};
 use crate::measured::Measured;
+use crate::slowness::{LinkLoss, Stalls};
 use crate::surveyor::{count_acceptor_votes, find_leader};
 
 /// Returns all findings for `nodes`: the certain ones first, and then the possibly transient ones.
@@ -350,7 +351,7 @@ fn the_leader_reaches_fewer_acceptors_than_we_do() {
 }
 
 #[test]
-fn a_disk_is_slow_when_most_of_its_syncs_are() {
+fn the_disk_of_an_older_release_is_slow_when_most_syncs_between_two_queries_are() {
     let syncs = |fast: u64, slow: u64| {
         let all = fast + slow;
         Measured::read(&format!(
@@ -609,7 +610,8 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let page = testkit::documents::read("docs/reference/findings.md");
     let of_controller =
         ["controller_down", "controller_rejected", "controller_waiting", "controller_working"];
-    for word in words.into_iter().chain(of_controller) {
+    let of_slowness = [slowness::PROCESS_STALLS_KIND, slowness::PACKET_LOSS_KIND];
+    for word in words.into_iter().chain(of_controller).chain(of_slowness) {
         assert!(page.contains(&format!("`{word}`")), "findings.md does not explain {word}");
         let portuguese = testkit::documents::read("crates/api/src/page/portuguese.js");
         assert!(
@@ -707,4 +709,86 @@ fn a_failing_dns_is_reported_while_the_last_addresses_work() {
     let text =
         "The DNS has no address for a.test (no such name). client1 uses the last known addresses.";
     assert_says(&only(&nodes), Kind::HostUnresolved, text, "Check the DNS");
+}
+
+#[test]
+fn one_query_finds_a_slow_disk_and_names_its_machine_once() {
+    let syncing = |nodes, name, ms| {
+        with(nodes, name, |it| it.result.as_mut().unwrap().state.recent_sync_ms = Some(ms))
+    };
+    assert_eq!(found(&syncing(syncing(healthy(), "acceptor1", 199), "learner1", 999)), []);
+    let learner = syncing(healthy(), "learner1", 1500);
+    let text = "The disk of learner1 needs 1500 ms for a sync.";
+    assert_says(&only(&learner), Kind::SlowDisk, text, "The acceptors keep each write");
+    let found = found_on_machines(&syncing(learner, "acceptor1", 300));
+    let text = "The disk of acceptor1 on m1 needs 300 ms for a sync.";
+    assert_says(&found[0], Kind::SlowDisk, text, "Every write waits");
+    assert_eq!((found.len(), found[0].value), (1, Some(300)));
+}
+
+#[test]
+fn a_sync_that_hangs_is_found_although_the_median_is_low() {
+    let hanging = |ms| {
+        with(healthy(), "acceptor1", |node| {
+            let state = &mut node.result.as_mut().unwrap().state;
+            state.recent_sync_ms = Some(1);
+            state.sync_ms = ms;
+        })
+    };
+    assert_eq!(found(&hanging(500)), []);
+    assert_eq!(only(&hanging(3000)).value, Some(3000));
+}
+
+#[test]
+fn late_timers_are_a_stall_unless_the_process_is_busy() {
+    let found = |timer_delay_us, cpu_percent| {
+        let mut nodes = healthy();
+        for node in nodes.iter_mut().filter(|node| node.target.name.ends_with('2')) {
+            let stalls = Stalls { timer_delay_us, cpu_percent };
+            node.result.as_mut().unwrap().state.stalls = Some(stalls);
+        }
+        found_on_machines(&nodes)
+    };
+    assert_eq!((found(19_000, 10), found(35_000, 90)), (vec![], vec![]));
+    let [finding] = &found(35_000, 10)[..] else { panic!("one finding is expected") };
+    assert_eq!(finding.text, "m2 stalls: its timers fire 35 ms late, and it uses 10% of a core.");
+    assert_eq!((finding.nodes.len(), finding.value), (4, Some(35)));
+}
+
+#[test]
+fn steady_packet_loss_names_the_pair_or_the_machine_that_its_links_share() {
+    let losing = |nodes, from, to, lost_packets, lossy_intervals| {
+        let to = plan().nodes.iter().find(|node| node.name == to).unwrap().id.get();
+        let loss = LinkLoss { to, sent_packets: 1000, lost_packets, lossy_intervals };
+        with(nodes, from, |it| it.result.as_mut().unwrap().state.link_losses.push(loss))
+    };
+    let texts = |nodes: &[QueriedNode]| -> Vec<String> {
+        let losses = found_on_machines(nodes).into_iter().filter(|it| it.kind == "packet_loss");
+        losses.map(|finding| finding.text).collect()
+    };
+    assert!(texts(&losing(healthy(), "client1", "learner2", 9, 9)).is_empty(), "too few");
+    assert!(texts(&losing(healthy(), "client1", "learner2", 200, 3)).is_empty(), "a burst");
+    assert!(texts(&losing(without(&["learner2"]), "client1", "learner2", 50, 9)).is_empty());
+
+    let one_way = losing(healthy(), "client1", "learner2", 30, 9);
+    let both_ways = losing(one_way, "client2", "proposer1", 50, 9);
+    assert_eq!(texts(&both_ways), ["The link between m1 and m2 loses 5% of the packets."]);
+    let two_links = losing(both_ways, "acceptor3", "client2", 80, 9);
+    let text = "The links of m2 with acceptor3 and m1 lose up to 8% of the packets.";
+    assert_eq!(texts(&two_links), [text]);
+}
+
+/// Returns the findings about slowness, if the first two nodes of each role form two machines.
+fn found_on_machines(nodes: &[QueriedNode]) -> Vec<Finding> {
+    let machine = |number| Machine {
+        name: format!("m{number}"),
+        nodes: ["proposer", "acceptor", "learner", "client"].map(|role| format!("{role}{number}")),
+    };
+    let plan = Plan { machines: vec![machine(1), machine(2)], ..plan() };
+    let (leader, quorum) = (find_leader(nodes), count_acceptor_votes(nodes));
+    let activity = BTreeMap::new();
+    let mut found = Findings::default();
+    ClusterView { plan: &plan, nodes, leader, quorum: &quorum, activity: &activity }
+        .check_slowness(&mut found);
+    found.confirmed
 }

@@ -50,6 +50,9 @@ const ROUNDS_MAX: usize = 4;
 /// These findings count the events of ten minutes, in which this test puts a whole year.
 const PASS_WITH_TIME: [&str; 2] = ["restarts", "leader_changes"];
 
+/// These findings report what [`Slow`] does on purpose.
+const SLOWNESS: [&str; 3] = ["slow_disk", "process_stalls", "packet_loss"];
+
 #[test]
 #[ignore = "needs root and nft"]
 fn a_short_year_of_machines() {
@@ -207,6 +210,9 @@ impl Year {
         let (Ok(text) | Err(text)) = self.hosts.desk.run("why --output json");
         let Report { mut findings } = serde_json::from_str(&text).map_err(|_| text)?;
         findings.retain(|finding| !PASS_WITH_TIME.contains(&finding.kind.as_str()));
+        if Slow::from_env() != Slow::Nothing {
+            findings.retain(|finding| !SLOWNESS.contains(&finding.kind.as_str()));
+        }
         Ok(findings)
     }
 

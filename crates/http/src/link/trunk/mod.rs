@@ -19,6 +19,7 @@
 //! detects an end that has gone silent.
 
 mod checks;
+mod connections;
 mod liveness;
 mod outbox;
 mod receiver;
@@ -37,6 +38,7 @@ use paxosd_core::types::locks::Mutex;
 
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;
+pub use self::connections::OutboundConnection;
 pub(super) use self::receiver::{
     ConnectionInfo, LinkReceiver, TrunkLinkAcceptor, spawn_trunk_receiver,
 };

@@ -40,7 +40,7 @@ const CLOSED_BY_PEER_REASON: &str = "the peer closed it";
 /// The dialler's end of a shared connection, with its links. The connection closes with its last
 /// link.
 pub(in crate::link) struct Trunk {
-    socket: LinkSocket,
+    pub(super) socket: LinkSocket,
     /// The links of this connection, and the records that they have yet to send.
     state: Mutex<TrunkState>,
     /// Wakes the connection's task when there is something to write.
