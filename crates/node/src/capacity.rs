@@ -22,7 +22,7 @@ const SHORTAGE_EVENT_KIND: &str = "shortage";
 const MEMORY_LIMIT_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The mount point of Linux's control groups.
-const CGROUP_MOUNT_POINT: &str = "/sys/fs/cgroup";
+pub(super) const CGROUP_MOUNT_POINT: &str = "/sys/fs/cgroup";
 
 /// Starts the measuring task if the node is an acceptor or a learner, which are the roles that have
 /// a data directory.

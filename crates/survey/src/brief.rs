@@ -10,7 +10,7 @@ use super::capacity::Capacity;
 use super::cluster::{Archived, Destination};
 use super::files::FileReport;
 use super::limits::Used;
-use super::slowness::{LinkLoss, Stalls};
+use super::slowness::{LinkLoss, Stalls, Throttling};
 use super::{ControllerReport, PendingEdit, TableReport};
 
 /// The fields of `/view-logs?brief=true`, for all roles. A field has its default value if it
@@ -126,6 +126,8 @@ pub struct Brief {
     pub recent_sync_ms: Option<u64>,
     /// How punctually the node's process has recently run. Older nodes do not send this.
     pub stalls: Option<Stalls>,
+    /// How often its CPU limit has recently stopped the node's process, if it has a limit.
+    pub throttling: Option<Throttling>,
     /// The recent packet loss from the node's process to each other process.
     pub link_losses: Vec<LinkLoss>,
     /// The duplicate processes that this node refuses: processes that claim the id of another node.

@@ -14,6 +14,24 @@ pub struct Stalls {
     pub cpu_percent: u64,
 }
 
+/// How often the CPU limit of its cgroup has stopped a process in about the last ten seconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Throttling {
+    /// The limit, in percent of one core.
+    pub limit_percent: u64,
+    /// The percentage of the scheduler's periods in which the process has reached the limit.
+    pub throttled_percent: u64,
+}
+
+impl Throttling {
+    /// Returns the share of the periods in which the process was stopped, from 0 to 1.
+    #[must_use]
+    pub fn ratio(&self) -> f64 {
+        count_as_f64(self.throttled_percent) / 100.0
+    }
+}
+
 /// The packets that a process has sent to another process in about the last twenty seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -167,6 +167,7 @@ impl AdminService {
             sync_ms: ms(shared.metrics.sync_time()),
             recent_sync_ms: Some(ms(shared.metrics.recent_sync_time())),
             stalls: Some(shared.neighbours.slowness.stalls()),
+            throttling: shared.neighbours.slowness.throttling(),
             link_losses: shared.neighbours.slowness.link_losses(),
             backlog_ms,
             round_trips_us: shared.metrics.round_trips().micros(),

@@ -18,6 +18,7 @@ type FloatGauge = Gauge<f64, AtomicU64>;
 pub struct SlownessGauges {
     recent_sync_seconds: FloatGauge,
     timer_delay_seconds: FloatGauge,
+    cpu_throttled_ratio: FloatGauge,
     /// The share of lost packets, by the machine or node that they were sent to.
     packet_loss: Family<[(&'static str, String); 1], FloatGauge>,
 }
@@ -35,6 +36,11 @@ impl SlownessGauges {
             self.timer_delay_seconds.clone(),
         );
         registry.register(
+            "cpu_throttled_ratio",
+            "Share of the recent periods in which its CPU limit has stopped this process",
+            self.cpu_throttled_ratio.clone(),
+        );
+        registry.register(
             "packet_loss_ratio",
             "Share of the recent packets to another process that were lost",
             self.packet_loss.clone(),
@@ -47,6 +53,7 @@ impl SlownessGauges {
         self.recent_sync_seconds.set(shared.metrics.recent_sync_time().as_secs_f64());
         let timer_delay = Duration::from_micros(slowness.stalls().timer_delay_us);
         self.timer_delay_seconds.set(timer_delay.as_secs_f64());
+        self.cpu_throttled_ratio.set(slowness.throttling().unwrap_or_default().ratio());
         let config = shared.config();
         self.packet_loss.clear();
         for loss in slowness.link_losses() {

@@ -1,4 +1,4 @@
-//! Measures what makes a process slow although it works: stalls, and links that lose packets.
+//! Measures what makes a process slow although it works: stalls, a CPU limit, and lossy links.
 //!
 //! The process keeps these figures for a recent window, so one status query is enough to diagnose
 //! it. The samples are taken at the tick that already wakes the process about once a second, and
@@ -6,6 +6,7 @@
 
 mod packet_loss;
 mod stalls;
+mod throttling;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,16 +14,17 @@ use std::time::Duration;
 
 use paxosd_core::types::locks::Mutex;
 use paxosd_http::link::{TcpCounters, Trunks};
-use paxosd_survey::slowness::{LinkLoss, Stalls};
+use paxosd_survey::slowness::{LinkLoss, Stalls, Throttling};
 use rustix::time::{ClockId, clock_gettime};
 
 use self::packet_loss::LossWindows;
 use self::stalls::StallWindow;
+use self::throttling::{CpuLimit, ThrottlingWindow};
 use super::Shared;
 use super::clock::next_tick;
 
-/// The counters of the connections are read at one tick in this many.
-const TICKS_PER_LINK_SAMPLE: u64 = 2;
+/// The kernel's counters of the connections and the CPU limit are read at one tick in this many.
+const TICKS_PER_COUNTER_SAMPLE: u64 = 2;
 
 /// The recent stalls and packet loss of a process. All its nodes report the same figures.
 #[derive(Debug, Default)]
@@ -30,6 +32,7 @@ pub struct Slowness {
     /// Whether a node of the process has started the task that takes the samples.
     is_sampling: AtomicBool,
     stalls: Mutex<StallWindow>,
+    throttling: Mutex<ThrottlingWindow>,
     links: Mutex<LossWindows>,
 }
 
@@ -38,6 +41,12 @@ impl Slowness {
     #[must_use]
     pub fn stalls(&self) -> Stalls {
         self.stalls.lock().summary()
+    }
+
+    /// Returns how often its CPU limit has recently stopped this process, if it has a limit.
+    #[must_use]
+    pub fn throttling(&self) -> Option<Throttling> {
+        self.throttling.lock().summary()
     }
 
     /// Returns the recent packet loss on the way to each other process.
@@ -53,7 +62,9 @@ impl Slowness {
             let now = tokio::time::Instant::now();
             let cpu_time = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
             self.stalls.lock().observe(now.into_std(), now - due, cpu_time.unwrap_or_default());
-            if tick.is_multiple_of(TICKS_PER_LINK_SAMPLE) {
+            if tick.is_multiple_of(TICKS_PER_COUNTER_SAMPLE) {
+                let limit = CpuLimit::of_this_process();
+                self.throttling.lock().observe(limit);
                 self.links.lock().observe(trunks.outbound_connections(), TcpCounters::read);
             }
         }

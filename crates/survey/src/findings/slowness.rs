@@ -14,7 +14,7 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::QueriedNode;
 use crate::cluster::{Finding, Severity};
 use crate::measured::count_as_f64;
-use crate::slowness::LinkLoss;
+use crate::slowness::{LinkLoss, Stalls, Throttling};
 
 /// The identifiers of two kinds of findings. They are not variants of [`Kind`], because a new
 /// variant would break code that matches that enum exhaustively.
@@ -41,7 +41,14 @@ const SYNCS_FOR_MEDIAN_MIN: u64 = 5;
 const STALL_TIMER_DELAY_MS: u64 = 20;
 
 /// The timers of a process that gets this percentage of a core are late because of its own load.
-const BUSY_CPU_PERCENT: u64 = 50;
+const BUSY_CPU_PERCENT: u64 = 25;
+
+/// A process also stalls if its CPU limit stops it in at least this percentage of the periods.
+const THROTTLED_PERCENT_MIN: u64 = 50;
+
+/// That holds only for a limit below one core. A process that reaches a higher limit is merely
+/// busy, or shares the limit with busy processes.
+const LOW_CPU_LIMIT_PERCENT: u64 = 100;
 
 /// A link is lossy if it loses at least this percentage of its packets.
 const LOST_PERCENT_MIN: u64 = 1;
@@ -119,23 +126,42 @@ impl ClusterView<'_> {
     }
 
     fn stall_findings(&self) -> Vec<Finding> {
-        let reports = self.nodes.iter().filter_map(|node| Some((node, node.state()?.stalls?)));
-        let by_process: BTreeMap<_, _> =
-            reports.map(|(node, stalls)| (self.process_name(node), stalls)).collect();
-        let mut findings = Vec::new();
-        for (name, stalls) in by_process {
-            let ms = stalls.timer_delay_us / 1000;
-            let percent = stalls.cpu_percent;
-            if ms >= STALL_TIMER_DELAY_MS && percent < BUSY_CPU_PERCENT {
-                let text = format!(
-                    "{name} stalls: its timers fire {ms} ms late, and it uses {percent}% of a core."
-                );
-                let advice = "Raise or remove its CPU limit. Without such a limit, look for other \
-                              busy processes, for swapping, and for an overloaded hypervisor.";
-                findings.push(self.warning(PROCESS_STALLS_KIND, &[name], text, advice, ms));
-            }
-        }
-        findings
+        let states = self.nodes.iter().filter_map(|it| Some((self.process_name(it), it.state()?)));
+        let by_process: BTreeMap<_, _> = states.collect();
+        let findings = by_process
+            .into_iter()
+            .filter_map(|(name, state)| self.stall_finding(name, state.stalls?, state.throttling));
+        findings.collect()
+    }
+
+    fn stall_finding(
+        &self,
+        name: &str,
+        Stalls { timer_delay_us, cpu_percent }: Stalls,
+        throttling: Option<Throttling>,
+    ) -> Option<Finding> {
+        let ms = timer_delay_us / 1000;
+        let is_limited = |it: &Throttling| {
+            it.throttled_percent >= THROTTLED_PERCENT_MIN
+                && it.limit_percent < LOW_CPU_LIMIT_PERCENT
+        };
+        let (cause, advice) = match throttling.filter(is_limited) {
+            Some(Throttling { limit_percent, throttled_percent }) => (
+                format!(
+                    "its CPU limit of {limit_percent}% of a core stops it in {throttled_percent}% \
+                     of the periods"
+                ),
+                "Raise or remove the CPU limit of its container or systemd unit.",
+            ),
+            None if ms >= STALL_TIMER_DELAY_MS && cpu_percent < BUSY_CPU_PERCENT => (
+                format!("it uses {cpu_percent}% of a core"),
+                "Look for other busy processes, for swapping, for an overloaded hypervisor, and \
+                 for a CPU limit that it shares with other processes.",
+            ),
+            None => return None,
+        };
+        let text = format!("{name} stalls: its timers fire {ms} ms late, and {cause}.");
+        Some(self.warning(PROCESS_STALLS_KIND, &[name], text, advice, ms))
     }
 
     /// Reports the lossy links. The links that share a machine get one finding, which begins with

@@ -12,7 +12,7 @@ use crate::ask::QueryFailure;
 use crate::cluster::Machine;
 use crate::fixture::{healthy, nodes_with_states, plan, report, with, with_failed_check};
 use crate::measured::Measured;
-use crate::slowness::{LinkLoss, Stalls};
+use crate::slowness::{LinkLoss, Stalls, Throttling};
 use crate::surveyor::{count_acceptor_votes, find_leader};
 
 /// Returns all findings for `nodes`: the certain ones first, and then the possibly transient ones.
@@ -749,10 +749,25 @@ fn late_timers_are_a_stall_unless_the_process_is_busy() {
         }
         found_on_machines(&nodes)
     };
-    assert_eq!((found(19_000, 10), found(35_000, 90)), (vec![], vec![]));
+    assert_eq!((found(19_000, 10), found(35_000, 28)), (vec![], vec![]));
     let [finding] = &found(35_000, 10)[..] else { panic!("one finding is expected") };
     assert_eq!(finding.text, "m2 stalls: its timers fire 35 ms late, and it uses 10% of a core.");
     assert_eq!((finding.nodes.len(), finding.value), (4, Some(35)));
+}
+
+#[test]
+fn a_low_cpu_limit_that_is_reached_in_most_periods_is_a_stall() {
+    let limited = |limit_percent, throttled_percent| {
+        with(healthy(), "client1", |node| {
+            let state = &mut node.result.as_mut().unwrap().state;
+            state.stalls = Some(Stalls { timer_delay_us: 7000, cpu_percent: 9 });
+            state.throttling = Some(Throttling { limit_percent, throttled_percent });
+        })
+    };
+    assert_eq!((found(&limited(10, 49)), found(&limited(200, 98))), (vec![], vec![]));
+    let text = "client1 stalls: its timers fire 7 ms late, and its CPU limit of 10% of a core \
+                stops it in 98% of the periods.";
+    assert_eq!(only(&limited(10, 98)).text, text);
 }
 
 #[test]
