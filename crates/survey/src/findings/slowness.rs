@@ -170,8 +170,8 @@ impl ClusterView<'_> {
         let mut pairs = self.lossy_pairs();
         let mut findings = Vec::new();
         while let Some(name) = most_frequent_name(&pairs) {
-            let links: LossByPair<'_> =
-                pairs.extract_if(.., |pair, _| pair.contains(&name)).collect();
+            let links: LossByPair<'_>;
+            (links, pairs) = pairs.into_iter().partition(|(pair, _)| pair.contains(&name));
             let percent = links.values().copied().max().unwrap_or(0);
             let mut names = vec![name];
             names.extend(links.keys().flatten().filter(|other| **other != name));
