@@ -270,6 +270,7 @@ impl<D: Deliver> InboundLinks<D> {
         let trunks = self.config.listed.trunks.clone().zip(checks);
         if let Some((_, checks)) = trunks {
             checks.write(response.headers_mut());
+            trunk::offer_frame_cache(response.headers_mut());
         }
         let upgrade = hyper::upgrade::on(request);
         let links = Arc::clone(self);

@@ -43,9 +43,9 @@ impl LinkTransport {
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, DialError> {
         let dial_new = async || {
-            let (stream, peer, checks) = dial(node, address, config, duplicates).await?;
-            if let Some(checks) = checks {
-                return Ok(Self::Shared(Trunk::start(stream, peer, checks, budget)?));
+            let (stream, peer, options) = dial(node, address, config, duplicates).await?;
+            if let Some(options) = options {
+                return Ok(Self::Shared(Trunk::start(stream, peer, options, budget)?));
             }
             let secured = stream.secured();
             let socket = LinkSocket::new(stream)?;

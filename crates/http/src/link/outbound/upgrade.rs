@@ -21,7 +21,7 @@ use crate::link::connection::DownReason;
 use crate::link::duplicates::{
     DUPLICATE_PROCESS_JSON_FIELD, DuplicateDetector, FIRST_FORMAT_WITH_DUPLICATE_DETECTION,
 };
-use crate::link::trunk::Checks;
+use crate::link::trunk::{Checks, TrunkOptions, offers_frame_cache};
 use crate::link::{
     CALLED_NODE_HEADER, Identity, IdentityError, UPGRADE_PROTOCOL, enable_keepalive,
     into_raw_stream,
@@ -88,13 +88,13 @@ impl From<hyper::Error> for DialError {
 
 /// Opens a link to `address`, and verifies that `node` responds there. Returns the connection and
 /// the peer's identity. If the peer agrees to share the connection among several links, also
-/// returns the keep-alive and checksum settings that it has chosen.
+/// returns the options that it has chosen for the connection.
 pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
     duplicates: &DuplicateDetector,
-) -> Result<(Stream, Identity, Option<Checks>), DialError> {
+) -> Result<(Stream, Identity, Option<TrunkOptions>), DialError> {
     if duplicates.is_twin_itself()
         && query_identity(node, address, config).await?.format
             < FIRST_FORMAT_WITH_DUPLICATE_DETECTION
@@ -112,13 +112,15 @@ pub(in crate::link) async fn dial(
             return Err(error_from_response(response).await);
         }
         let peer = verify_responder_identity(node, &response, config)?;
-        let checks = Checks::read(response.headers());
+        let has_frame_cache = offers_frame_cache(response.headers());
+        let options =
+            Checks::read(response.headers()).map(|checks| TrunkOptions { checks, has_frame_cache });
         let (stream, already_read) =
             into_raw_stream(hyper::upgrade::on(response).await?, TokioIo::into_inner)?;
         if !already_read.is_empty() {
             return Err(DialError::Connect(io::Error::other(DownReason::SentData)));
         }
-        Ok((stream, peer, checks))
+        Ok((stream, peer, options))
     })
     .await
 }

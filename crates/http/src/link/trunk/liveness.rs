@@ -34,19 +34,21 @@ impl Liveness {
         self.has_written_in_period.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `send_alive` after each keep-alive period without a write. Returns an error once the
-    /// other end has been silent for too long. Never returns if the peer does not support
-    /// keep-alives.
-    pub(super) async fn until_silent(&self, checks: Checks, send_alive: impl Fn()) -> io::Error {
+    /// Calls `end_period` after each keep-alive period, with `true` if nothing was written in it,
+    /// so that a keep-alive must be sent. Returns an error once the other end has been silent for
+    /// too long. Never returns if the peer does not support keep-alives.
+    pub(super) async fn until_silent(
+        &self,
+        checks: Checks,
+        end_period: impl Fn(bool),
+    ) -> io::Error {
         if checks == Checks::Nothing {
             return pending().await;
         }
         let mut silent_periods = 0;
         while silent_periods < SILENT_PERIODS_MAX {
             tokio::time::sleep(KEEP_ALIVE_PERIOD).await;
-            if !self.has_written_in_period.swap(false, Ordering::Relaxed) {
-                send_alive();
-            }
+            end_period(!self.has_written_in_period.swap(false, Ordering::Relaxed));
             silent_periods = if self.has_read_in_period.swap(false, Ordering::Relaxed) {
                 0
             } else {

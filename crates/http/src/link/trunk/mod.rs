@@ -10,16 +10,18 @@
 //!     the upgrade of link 0, with `paxos-trunk`  ────────►
 //!     Open(link 1, its headers)                  ────────►  checks them as for an upgrade
 //!     ◄────────────────────────────────────  Opened, NotStarted or Close
-//!     Frame, Begin, Piece, Repeat                ────────►  passes each frame to its link
+//!     Frame, Begin, Piece, Repeat, Replay        ────────►  passes each frame to its link
 //!     ◄────────────────────────────────────  Credit, when a role has taken frames
 //! ```
 //!
 //! `record` defines the encoding, and `outbox` schedules what is sent next. `sender` and `receiver`
 //! are the two ends of a connection. `checks` negotiates checksums and keep-alives, and `liveness`
-//! detects an end that has gone silent.
+//! detects an end that has gone silent. `frame_cache` shortens the frames that an idle cluster
+//! repeats.
 
 mod checks;
 mod connections;
+mod frame_cache;
 mod liveness;
 mod outbox;
 mod receiver;
@@ -39,6 +41,7 @@ use paxosd_core::types::locks::Mutex;
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;
 pub use self::connections::OutboundConnection;
+pub(super) use self::frame_cache::{offer_frame_cache, offers_frame_cache};
 pub(super) use self::receiver::{
     ConnectionInfo, LinkReceiver, TrunkLinkAcceptor, spawn_trunk_receiver,
 };
@@ -51,6 +54,14 @@ const LINK_WINDOW_BYTES: usize = 4 << 20;
 
 /// A partly received frame is considered stuck if none of its bytes has arrived for this long.
 const STALLED_FRAME_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the two ends of a trunk have agreed on in the handshake.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TrunkOptions {
+    pub(super) checks: Checks,
+    /// Whether the listener caches short frames. Older releases do not.
+    pub(super) has_frame_cache: bool,
+}
 
 /// The dialling state that all links to one address share. The link that dials holds the lock. The
 /// other links wait, and then reuse its connection instead of each performing a handshake.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use paxosd_core::paxos::codec::frame::{Parts, is_heartbeat};
 
-use super::record::{PayloadCache, RECORD_BODY_BYTES_MAX, encode_u32, kind};
-use super::{Checks, LINK_WINDOW_BYTES, window_cost};
+use super::frame_cache::{CacheUse, SentFrames};
+use super::record::{PayloadCache, RECORD_BODY_BYTES_MAX, REPLAY_BODY_BYTES_MAX, encode_u32, kind};
+use super::{Checks, LINK_WINDOW_BYTES, TrunkOptions, window_cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::link::connection::peer_queue_has_capacity;
 
@@ -41,6 +42,11 @@ pub(super) struct Outbox {
     long_frame: Option<LongFrame>,
     /// The payloads that were sent recently, which later frames refer to instead of repeating them.
     payload_cache: PayloadCache,
+    /// The short frames that were sent recently. `None` if the receiver has no frame cache.
+    sent_frames: Option<SentFrames>,
+    /// The positions in the frame cache that the next REPLAY record will have. Empty between
+    /// writes.
+    positions_to_replay: Vec<u8>,
     /// How many times the piece size for long frames has been halved, because the connection is
     /// slow.
     piece_size_halvings: u32,
@@ -70,8 +76,18 @@ struct LongFrame {
 }
 
 impl Outbox {
-    pub(super) fn new(checks: Checks) -> Self {
-        Self { checks, ..Self::default() }
+    pub(super) fn new(options: TrunkOptions) -> Self {
+        let sent_frames = options.has_frame_cache.then(SentFrames::default);
+        let mut outbox = Self { checks: options.checks, sent_frames, ..Self::default() };
+        outbox.begin_period();
+        outbox
+    }
+
+    /// Begins a keep-alive period, in which further frames may be added to the frame cache.
+    pub(super) fn begin_period(&mut self) {
+        if let Some(sent_frames) = &mut self.sent_frames {
+            sent_frames.begin_period();
+        }
     }
 
     pub(super) fn queue_keep_alive(&mut self) {
@@ -174,6 +190,7 @@ impl Outbox {
         let mut waiting = std::mem::take(&mut self.links_with_queued_frames);
         waiting.retain(|link| self.append_frames_of_link(*link, out));
         self.links_with_queued_frames = waiting;
+        flush_replays(self.checks, &mut self.positions_to_replay, out);
 
         let piece_bytes = self.piece_bytes();
         let Some(LongFrame { link, unsent_bytes: rest, .. }) = &mut self.long_frame else {
@@ -208,7 +225,19 @@ impl Outbox {
             {
                 return true;
             }
-            if let Some((position, head)) = self.payload_cache.find(frame) {
+            let cache_use =
+                self.sent_frames.as_mut().map_or(CacheUse::Bypass, |sent| sent.choose(link, frame));
+            // Consecutive replays share a record, which must precede any other record.
+            if !matches!(cache_use, CacheUse::Replay(_))
+                || self.positions_to_replay.len() == usize::from(REPLAY_BODY_BYTES_MAX)
+            {
+                flush_replays(self.checks, &mut self.positions_to_replay, out);
+            }
+            if let CacheUse::Replay(position) = cache_use {
+                self.positions_to_replay.push(position);
+            } else if cache_use == CacheUse::Add {
+                self.checks.put_record(out, kind::FRAME_TO_CACHE, link, &[&frame.head]);
+            } else if let Some((position, head)) = self.payload_cache.find(frame) {
                 self.checks.put_record(out, kind::REPEAT, link, &[&encode_u32(position), head]);
             } else if frame.bytes() <= LINK_BYTES_PER_WRITE_MAX {
                 self.checks.put_record(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
@@ -242,5 +271,13 @@ impl Outbox {
 
     fn is_sending_long_frame(&self, link: u32) -> bool {
         self.long_frame.as_ref().is_some_and(|long| long.link == link)
+    }
+}
+
+/// Moves `positions` into a REPLAY record at the end of `out`, unless there are none.
+fn flush_replays(checks: Checks, positions: &mut Vec<u8>, out: &mut BytesMut) {
+    if !positions.is_empty() {
+        checks.put_replay(out, positions);
+        positions.clear();
     }
 }

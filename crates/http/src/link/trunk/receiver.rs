@@ -169,10 +169,14 @@ pub(in crate::link) fn spawn_trunk_receiver(
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
         let write_and_monitor = PollOnWake::new(async {
-            let send_alive = || records_to_dialler.queue_record(kind::ALIVE, 0, &[]);
+            let end_period = |needs_keep_alive| {
+                if needs_keep_alive {
+                    records_to_dialler.queue_record(kind::ALIVE, 0, &[]);
+                }
+            };
             tokio::select! {
                 ended = records_to_dialler.write(writing) => ended,
-                error = records_to_dialler.liveness.until_silent(checks, send_alive) => Err(error),
+                error = records_to_dialler.liveness.until_silent(checks, end_period) => Err(error),
                 outdated = tls.until_outdated(secured.as_ref()) => Err(io::Error::other(outdated)),
             }
         });
@@ -226,6 +230,11 @@ impl TrunkReceiver {
                     kind::ALIVE => {}
                     kind::OPEN => self.on_open_record(link, &body)?,
                     kind::CLOSE => self.on_close_record(link),
+                    kind::FRAME_TO_CACHE => {
+                        let frame = self.assembler.add_to_cache(link, body)?;
+                        self.enqueue_frame(link, frame)?;
+                    }
+                    kind::REPLAY => self.on_replay_record(&body)?,
                     _ => match self.assembler.add(kind, body)? {
                         Some(frame) => {
                             if kind == kind::PIECE {
@@ -293,6 +302,15 @@ impl TrunkReceiver {
             }
         };
         self.records_to_dialler.queue_record(reply, link, &[]);
+        Ok(())
+    }
+
+    /// Queues the frames at these `positions` of the frame cache again.
+    fn on_replay_record(&self, positions: &[u8]) -> io::Result<()> {
+        for position in positions {
+            let (link, frame) = self.assembler.replay(*position)?;
+            self.enqueue_frame(link, frame)?;
+        }
         Ok(())
     }
 

@@ -5,6 +5,10 @@
 //! little endian), and the body. With [`Checks::All`], two checksums precede the body. A parity
 //! byte covers the length, so that a damaged length does not make the receiver wait for bytes that
 //! never arrive. A CRC-32C covers everything.
+//!
+//! A REPLAY record is shorter, because an idle cluster sends little else. Its first byte has the
+//! kind in the upper four bits, and the length of the body in the lower four bits. The body follows,
+//! and with [`Checks::All`] a CRC-32C of both.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,6 +19,7 @@ use crc32c::crc32c_append;
 use paxosd_core::paxos::codec::frame::Parts;
 
 use super::checks::{Checks, count_damaged_record};
+use super::frame_cache::FrameCache;
 
 /// The size of a record's kind, link id and body length together.
 const RECORD_HEAD_BYTES: usize = 9;
@@ -22,6 +27,10 @@ const RECORD_HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 5;
 /// The maximum length of a record's body. A longer frame is split into several records.
 pub(super) const RECORD_BODY_BYTES_MAX: usize = 128 << 10;
+
+/// The maximum length of the body of a REPLAY record. It is also the mask for that length in the
+/// record's first byte.
+pub(super) const REPLAY_BODY_BYTES_MAX: u8 = 0x0f;
 
 /// The shortest frame payload that both ends cache. A cached payload is not sent again: a REPEAT
 /// record refers to it instead.
@@ -57,6 +66,11 @@ pub(super) mod kind {
     pub(crate) const REPEAT: u8 = 9;
     /// A keep-alive, which either end sends when it has been idle.
     pub(crate) const ALIVE: u8 = 10;
+    /// The body is a complete frame, which the receiver also adds to its frame cache.
+    pub(crate) const FRAME_TO_CACHE: u8 = 11;
+    /// Sends frames again. Each byte of the body is the position of a frame in the frame cache,
+    /// which also has the frame's link. No single flipped bit turns another kind into this one.
+    pub(crate) const REPLAY: u8 = 0xf0;
 }
 
 /// One unit on a shared connection: a control message, a frame, or a piece of a long frame.
@@ -93,6 +107,9 @@ impl Checks {
     /// Removes the first record from `buffer` and verifies it. Returns `None` if the record is not
     /// complete yet.
     pub(super) fn take_record(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
+        if starts_with_replay(buffer) {
+            return self.take_replay(buffer);
+        }
         let is_complete = |head: &RecordHead| buffer.len() >= self.head_bytes() + head.length;
         let Some(head) = self.peek_head(buffer)?.filter(is_complete) else { return Ok(None) };
         buffer.advance(self.head_bytes());
@@ -122,6 +139,33 @@ impl Checks {
         }
     }
 
+    /// Appends a REPLAY record for these `positions` in the frame cache.
+    pub(super) fn put_replay(self, out: &mut BytesMut, positions: &[u8]) {
+        let length = u8::try_from(positions.len()).ok().filter(|it| *it <= REPLAY_BODY_BYTES_MAX);
+        let first_byte = kind::REPLAY | length.expect("the outbox limits the positions");
+        out.put_u8(first_byte);
+        out.put_slice(positions);
+        if self == Self::All {
+            out.put_u32_le(checksum(first_byte, 0, &[positions]));
+        }
+    }
+
+    /// Like [`Checks::take_record`], for a `buffer` that starts with a REPLAY record.
+    fn take_replay(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
+        let Some(&first_byte) = buffer.first() else { return Ok(None) };
+        let length = usize::from(first_byte & REPLAY_BODY_BYTES_MAX);
+        let checksum_bytes = if self == Self::All { size_of::<u32>() } else { 0 };
+        if buffer.len() < 1 + length + checksum_bytes {
+            return Ok(None);
+        }
+        buffer.advance(1);
+        let body = buffer.split_to(length).freeze();
+        if self == Self::All && buffer.get_u32_le() != checksum(first_byte, 0, &[&body]) {
+            return Err(count_damaged_record());
+        }
+        Ok(Some(Record { kind: kind::REPLAY, link: 0, body }))
+    }
+
     /// Parses the head at the start of `buffer` without consuming it. Returns `None` if the head is
     /// not complete yet.
     fn peek_head(self, buffer: &[u8]) -> io::Result<Option<RecordHead>> {
@@ -142,6 +186,10 @@ impl Checks {
     fn head_bytes(self) -> usize {
         RECORD_HEAD_BYTES + if self == Self::All { CHECKSUM_BYTES } else { 0 }
     }
+}
+
+fn starts_with_replay(buffer: &[u8]) -> bool {
+    buffer.first().is_some_and(|first_byte| *first_byte >= kind::REPLAY)
 }
 
 fn length_parity_byte(length: usize) -> u8 {
@@ -212,6 +260,8 @@ pub(super) struct FrameAssembler {
     frame_bytes_max: usize,
     /// Recently received payloads, to which the sender may refer instead of sending them again.
     payload_cache: PayloadCache,
+    /// The short frames that the sender may replay.
+    frame_cache: FrameCache,
     /// The bytes of the current long frame so far, and the frame's total length.
     long_frame: Option<(Vec<u8>, usize)>,
     /// The head of the piece that is being read directly into the long frame. The next call of
@@ -224,6 +274,7 @@ impl FrameAssembler {
         Self {
             frame_bytes_max,
             payload_cache: PayloadCache::default(),
+            frame_cache: FrameCache::default(),
             long_frame: None,
             unverified_piece_head: None,
         }
@@ -264,6 +315,18 @@ impl FrameAssembler {
         Ok(Some(frame))
     }
 
+    /// Processes a `FRAME_TO_CACHE` record of `link`, and returns its frame.
+    pub(super) fn add_to_cache(&mut self, link: u32, frame: Bytes) -> io::Result<Parts> {
+        self.check_frame_length(frame.len())?;
+        self.frame_cache.add_received(link, &frame)?;
+        Ok(frame.into())
+    }
+
+    /// Returns the id of the link and the frame that one byte of a REPLAY record stands for.
+    pub(super) fn replay(&self, position: u8) -> io::Result<(u32, Parts)> {
+        self.frame_cache.get(position).map(|(link, frame)| (link, frame.into()))
+    }
+
     /// Lets the caller read the rest of a piece directly into the long frame, to save a copy.
     ///
     /// If `buffer` holds only the beginning of a PIECE record, moves those bytes into the frame,
@@ -275,6 +338,9 @@ impl FrameAssembler {
         buffer: &mut BytesMut,
     ) -> Option<Limit<&mut Vec<u8>>> {
         let (frame, frame_bytes) = self.long_frame.as_mut()?;
+        if starts_with_replay(buffer) {
+            return None;
+        }
         let head @ RecordHead { link, length, .. } =
             checks.peek_head(buffer).ok()?.filter(|head| head.kind == kind::PIECE)?;
         let (_, arrived) = buffer.split_at(checks.head_bytes());

@@ -17,10 +17,10 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
-use super::Checks;
 use super::liveness::Liveness;
 use super::outbox::Outbox;
 use super::record::{RECORD_BODY_BYTES_MAX, Record, invalid_data_error, kind, take_u32};
+use super::{Checks, TrunkOptions};
 use crate::budget::MemoryBudget;
 use crate::link::socket::LinkSocket;
 use crate::link::{Identity, SendError, UNRESPONSIVE_TIMEOUT};
@@ -101,11 +101,11 @@ impl Trunk {
     pub(in crate::link) fn start(
         stream: Stream,
         peer: Identity,
-        checks: Checks,
+        options: TrunkOptions,
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<LinkSender> {
         limit_kernel_unsent_bytes(stream.tcp(), RECORD_BODY_BYTES_MAX)?;
-        let outbox = Outbox::new(checks);
+        let outbox = Outbox::new(options);
         let unwritten = Some(BytesMut::new().chain(Bytes::new()));
         let state = Mutex::new(TrunkState {
             outbox,
@@ -122,7 +122,7 @@ impl Trunk {
         let link_sender = trunk.add_link(&mut trunk.state.lock(), None, budget);
         // The task is not tracked by any node, because the connection serves all nodes of this
         // process. It exits when the last link is dropped.
-        tokio::spawn(trunk.run(checks));
+        tokio::spawn(trunk.run(options.checks));
         Ok(link_sender)
     }
 
@@ -189,9 +189,12 @@ impl Trunk {
     /// Reads, writes and sends keep-alives until the connection ends, and then closes all its
     /// links.
     async fn run(self: Arc<Self>, checks: Checks) {
-        let silence = self.liveness.until_silent(checks, || {
-            self.state.lock().outbox.queue_keep_alive();
-            self.write_now();
+        let silence = self.liveness.until_silent(checks, |needs_keep_alive| {
+            self.state.lock().outbox.begin_period();
+            if needs_keep_alive {
+                self.state.lock().outbox.queue_keep_alive();
+                self.write_now();
+            }
         });
         let read_and_monitor = PollOnWake::new(async {
             tokio::select! {

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::outbox::Outbox;
 use super::record::{FrameAssembler, Record, encode_u32, kind};
-use super::{Checks, LINK_WINDOW_BYTES, window_cost};
+use super::{Checks, LINK_WINDOW_BYTES, TrunkOptions, window_cost};
 use crate::budget::Budgets;
 
 const ACCEPT: u8 = 0x14;
@@ -110,8 +110,87 @@ fn each_flipped_bit_is_noticed_without_further_bytes() {
     }
 }
 
+#[test]
+fn repeated_heartbeats_take_one_byte_each_if_the_receiver_has_a_frame_cache() {
+    for (has_frame_cache, bytes) in [(true, 1 + 3 + 4), (false, 3 * (14 + 16))] {
+        let mut trunk = TestTrunk::with_frame_cache(has_frame_cache);
+        for _ in 0..100 {
+            trunk.bytes = 0;
+            (0..3).for_each(|link| trunk.push(link, frame(HEARTBEAT, 0, 0)));
+            trunk.drain();
+        }
+        assert_eq!(trunk.received, trunk.sent);
+        assert_eq!(trunk.bytes, bytes);
+    }
+}
+
+#[test]
+fn a_busy_trunk_ignores_the_frame_cache_until_the_next_period() {
+    let mut trunk = TestTrunk::new();
+    let bytes_of_heartbeat = |trunk: &mut TestTrunk| {
+        trunk.drain();
+        trunk.bytes = 0;
+        trunk.push(2, frame(HEARTBEAT, 0, 0));
+        trunk.drain();
+        trunk.bytes
+    };
+    bytes_of_heartbeat(&mut trunk);
+    (0..100).for_each(|fill| trunk.push(2, frame(ACCEPT, fill, 10)));
+    assert_eq!(bytes_of_heartbeat(&mut trunk), 14 + 16);
+    trunk.outbox.begin_period();
+    assert_eq!(bytes_of_heartbeat(&mut trunk), 1 + 1 + 4);
+    assert_eq!(trunk.received, trunk.sent);
+}
+
+#[test]
+fn a_flipped_bit_in_a_replay_is_noticed_when_the_next_records_have_arrived() {
+    let mut intact = BytesMut::new();
+    (0..4).for_each(|_| Checks::All.put_replay(&mut intact, &[3, 4, 5]));
+    for bit in 0..8 * intact.len() / 4 {
+        let mut records = intact.clone();
+        records[bit / 8] ^= 1 << (bit % 8);
+        assert!(Checks::All.take_record(&mut records).is_err(), "bit {bit}");
+    }
+}
+
+#[test]
+fn a_replay_is_taken_only_when_it_is_complete() {
+    for checks in [Checks::KeepAlive, Checks::All] {
+        let mut record = BytesMut::new();
+        checks.put_replay(&mut record, &[7; 15]);
+        for length in 0..record.len() {
+            assert!(checks.take_record(&mut record[..length].into()).unwrap().is_none());
+        }
+        assert_eq!(checks.take_record(&mut record).unwrap().unwrap().body, [7; 15][..]);
+        assert!(record.is_empty());
+    }
+}
+
+#[test]
+fn an_unknown_position_and_a_long_frame_for_the_cache_are_refused() {
+    let mut assembler = FrameAssembler::new(MIB);
+    assert!(assembler.add_to_cache(0, frame(ACCEPT, 0, 200)).is_err());
+    assert!(assembler.replay(0).is_err());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn short_frames_arrive_in_order_while_the_frame_cache_is_replaced(
+        steps in vec((0..3_u32, prop_oneof![0..3_u8, 0..200_u8], 0..40_u8), 0..1000),
+    ) {
+        let mut trunk = TestTrunk::new();
+        for (link, fill, action) in steps {
+            trunk.push(link, frame(fill, 0, 0));
+            if action == 0 {
+                trunk.outbox.begin_period();
+                trunk.write();
+            }
+        }
+        trunk.drain();
+        prop_assert!(trunk.received == trunk.sent);
+    }
 
     #[test]
     fn each_link_gets_its_frames_in_order(
@@ -159,7 +238,11 @@ struct TestTrunk {
 
 impl TestTrunk {
     fn new() -> Self {
-        let mut outbox = Outbox::new(Checks::All);
+        Self::with_frame_cache(true)
+    }
+
+    fn with_frame_cache(has_frame_cache: bool) -> Self {
+        let mut outbox = Outbox::new(TrunkOptions { checks: Checks::All, has_frame_cache });
         let budget = Budgets::of_process().outbound_frames.create();
         (0..3).for_each(|link| outbox.open(link, None, &budget));
         let (sent, received) = Default::default();
@@ -202,9 +285,15 @@ impl TestTrunk {
 
     fn receive(&mut self, buffer: &mut BytesMut) {
         while let Some(Record { kind, link, body }) = Checks::All.take_record(buffer).unwrap() {
-            if kind != kind::CLOSE
-                && let Some(frame) = self.assembler.add(kind, body).unwrap()
-            {
+            let frames = match kind {
+                kind::CLOSE => Vec::new(),
+                kind::FRAME_TO_CACHE => {
+                    vec![(link, self.assembler.add_to_cache(link, body).unwrap())]
+                }
+                kind::REPLAY => body.iter().map(|at| self.assembler.replay(*at).unwrap()).collect(),
+                _ => Vec::from_iter(self.assembler.add(kind, body).unwrap().map(|it| (link, it))),
+            };
+            for (link, frame) in frames {
                 self.outbox.add_window_credit(
                     link,
                     if self.stalled == Some(link) { 0 } else { window_cost(&frame) },
