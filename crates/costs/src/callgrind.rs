@@ -15,7 +15,8 @@ exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$
 "#;
 
 /// Other tasks send and receive for gossip, and they count. These functions show that they have.
-const SIGNS_OF_GOSSIP: [&str; 2] = ["GossipMessage::parse", "GossipReply::parse"];
+const SIGNS_OF_GOSSIP: [&str; 4] =
+    ["GossipMessage::parse", "GossipReply::parse", "expand_request", "expand_reply"];
 
 /// What a process has done in some time.
 #[derive(Debug)]

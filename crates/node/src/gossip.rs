@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use bytes::Bytes;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::gossip::{
     Address, Admitted, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host,
@@ -21,6 +20,7 @@ use tracing::{debug, info, warn};
 use super::acceptor::AcceptorState;
 use super::clock::sleep_until_next_second;
 use super::duplicates::DuplicateGuard;
+use super::gossip_http::EXCHANGE_TIMEOUT;
 use super::peers::{Directory, Peer};
 use super::{Roles, Shared, gateway, known, learner, names};
 
@@ -53,9 +53,6 @@ impl GossipHandle {
         result.await.ok()
     }
 }
-
-/// How long one gossip request and its reply may take.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of addresses that are remembered as belonging to nodes of other clusters. It
 /// equals the maximum number of nodes in a cluster.
@@ -292,17 +289,28 @@ impl Task {
         let mut epoch = self.shared.epoch.subscribe();
         let mut next_ticket = 0;
         self.publish_epoch();
+        self.publish_admitted();
         self.perform_effects();
         self.publish_peers();
         loop {
             let clock = self.shared.clock;
             let deadline = self.service.gossip.deadline().unwrap_or_default();
+            // Which nodes are admitted depends on the records of the nodes, on their states, and on
+            // this node's epoch and configuration. Most inputs have only heartbeats.
+            let mut may_change_admission = false;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(call) = self.service.inbox.recv() => self.on_call(call, &mut next_ticket),
-                Ok(()) = epoch.changed() => self.publish_epoch(),
+                Some(call) = self.service.inbox.recv() => {
+                    may_change_admission = has_records(&call);
+                    self.on_call(call, &mut next_ticket);
+                }
+                Ok(()) = epoch.changed() => {
+                    may_change_admission = true;
+                    self.publish_epoch();
+                }
                 Ok(()) = config.changed() => {
+                    may_change_admission = true;
                     let config = config.borrow_and_update().clone();
                     self.set_config(&config);
                 }
@@ -315,8 +323,14 @@ impl Task {
                 }
                 () = tokio::time::sleep_until(clock.to_tokio(deadline)) => {
                     self.service.gossip.tick(clock.now(), &mut self.pending_effects);
-                    self.duplicates.log_new_duplicates();
                 }
+            }
+            let has_had_round = self.service.gossip.deadline() != Some(deadline);
+            if has_had_round {
+                self.duplicates.log_new_duplicates();
+            }
+            if may_change_admission || self.has_pending_events() {
+                self.publish_admitted();
             }
             self.perform_effects();
         }
@@ -423,14 +437,22 @@ impl Task {
         self.shared.ring.set_names(self.shared.names.remember(names));
     }
 
-    /// Publishes any change of the admitted nodes, and carries out the effects in
-    /// `self.pending_effects`.
-    fn perform_effects(&mut self) {
+    /// Publishes any change of the admitted nodes.
+    fn publish_admitted(&self) {
         let admitted = self.service.gossip.admitted();
         if *self.service.admitted.borrow() != admitted {
             self.service.admitted.send_replace(admitted);
         }
-        if self.pending_effects.iter().any(|effect| matches!(effect, Effect::Changed(_))) {
+    }
+
+    /// Whether gossip has reported a change, such as a node that has joined or is down.
+    fn has_pending_events(&self) -> bool {
+        self.pending_effects.iter().any(|effect| matches!(effect, Effect::Changed(_)))
+    }
+
+    /// Carries out the effects in `self.pending_effects`.
+    fn perform_effects(&mut self) {
+        if self.has_pending_events() {
             self.remember_names(&self.shared.config());
         }
         for effect in std::mem::take(&mut self.pending_effects) {
@@ -462,15 +484,11 @@ impl Task {
                 Call::Ended(to, result.and_then(Result::ok))
             });
         }
-        let Ok(json) = serde_json::to_vec(&request) else { return };
         let shared = self.shared.clone();
         self.spawn_exchange(async move {
             let address = paxosd_http::Address::new(to.host.as_str(), to.port.get());
-            let pool = &shared.neighbours.gossip_pool;
-            let json = Bytes::from(json);
-            match pool.post_json(&shared.http, (&address, "/gossip"), json, EXCHANGE_TIMEOUT).await
-            {
-                Ok(reply) => Call::Ended(to, GossipReply::parse(&reply.body).ok()),
+            match shared.neighbours.gossip_http.exchange(&shared, &address, &request).await {
+                Ok(reply) => Call::Ended(to, reply),
                 Err(ClientError::OtherCluster { other, .. }) => Call::Stranger(to, other),
                 Err(_) => Call::Ended(to, None),
             }
@@ -653,6 +671,15 @@ impl Task {
         let listed = members().filter_map(|(member, state)| Some((config.node(member.id)?, state)));
         let listed = listed.map(|(node, state)| (node.name.clone(), state == State::Alive));
         self.shared.metrics.nodes_alive(listed);
+    }
+}
+
+/// Returns whether `call` brings records of nodes, and not only their heartbeats.
+fn has_records(call: &Call) -> bool {
+    match call {
+        Call::Asked(message, _) => !message.nodes.is_empty(),
+        Call::Ended(_, Some(reply)) => !reply.delta.is_empty(),
+        Call::Ended(_, None) | Call::Stranger(..) | Call::View(_) | Call::Publish(_) => false,
     }
 }
 

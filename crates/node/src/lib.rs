@@ -27,6 +27,8 @@ mod duplicates;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;
+#[doc(hidden)]
+pub mod gossip_http;
 mod huge_pages;
 pub mod inbox;
 mod joining;

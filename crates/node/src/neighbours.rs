@@ -10,13 +10,14 @@ use paxosd_core::paxos::message::{
 };
 use paxosd_core::types::locks::{Mutex, RwLock};
 use paxosd_core::types::{LearnerId, NodeId};
+use paxosd_http::ClusterId;
 use paxosd_http::link::{LinkEvent, Trunks};
-use paxosd_http::{ClusterId, SharedPool};
 use tokio::sync::mpsc;
 use tracing::debug;
 
 use super::acceptor::AcceptorHandle;
 use super::gossip::GossipHandle;
+use super::gossip_http::GossipHttp;
 use super::inbox::Inboxes;
 use super::joining::Joining;
 use super::learner::LearnerHandle;
@@ -56,7 +57,8 @@ pub struct Neighbours {
     /// The connections to other processes. The links of all nodes of this process share them.
     pub(super) trunks: Arc<Trunks>,
     /// The gossip connections, which all nodes of this process share.
-    pub(super) gossip_pool: SharedPool,
+    #[doc(hidden)]
+    pub gossip_http: GossipHttp,
     /// The configuration file's text, read once for all nodes of the process.
     pub(super) config_file_text: Polled<FileText>,
     /// The process's memory limit, read once for all nodes of the process.
@@ -82,7 +84,7 @@ impl Neighbours {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
-            gossip_pool: SharedPool::default(),
+            gossip_http: GossipHttp::new(),
             config_file_text: Polled::new(),
             memory_limit_bytes: Polled::new(),
             slowness: Slowness::default(),

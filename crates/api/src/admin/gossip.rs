@@ -2,9 +2,10 @@
 //! this node's view of the cluster.
 
 use hyper::body::Incoming;
-use hyper::{Request, StatusCode};
-use paxosd_core::gossip::GossipMessage;
-use paxosd_http::body::{check_json, json as json_response};
+use hyper::{Request, Response, StatusCode};
+use paxosd_core::gossip::abbreviation::is_abbreviated;
+use paxosd_core::gossip::{GossipMessage, RefusalBody};
+use paxosd_http::body::{Body, check_json, json as json_response};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip;
 
@@ -18,18 +19,22 @@ impl AdminService {
     pub(crate) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let body = read_node_call_body(&self.shared.config(), request).await?;
-        let refuse = |refusal: paxosd_core::gossip::Refusal| {
-            let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
-            json_response(status, &refusal.body())
-        };
-        let message = match GossipMessage::parse(&body) {
-            Ok(message) => message,
-            Err(refusal) => return Ok(refuse(refusal)),
+        let gossip_http = &self.shared.neighbours.gossip_http;
+        let (message, request_hash) = if is_abbreviated(&body) {
+            match gossip_http.expand_request(&body) {
+                Ok((message, hash)) => (message, Some(hash)),
+                Err(error) => return Ok(refuse(error.status(), &error.body())),
+            }
+        } else {
+            match GossipMessage::parse(&body) {
+                Ok(message) => (message, None),
+                Err(refusal) => return Ok(refuse(refusal.status(), &refusal.body())),
+            }
         };
         let result = self.gossip.ask(|reply| gossip::Call::Asked(message, reply)).await;
         match result.ok_or_else(stopping)? {
-            Ok(reply) => Ok(json_response(StatusCode::OK, &reply)),
-            Err(refusal) => Ok(refuse(refusal)),
+            Ok(reply) => Ok(gossip_http.response(request_hash, &reply)),
+            Err(refusal) => Ok(refuse(refusal.status(), &refusal.body())),
         }
     }
 
@@ -40,4 +45,9 @@ impl AdminService {
         view.leader = self.shared.leader_node().or(view.leader);
         Ok(json_response(StatusCode::OK, &view.render(self.shared.clock.unix())))
     }
+}
+
+/// Returns the response to a gossip message that was refused.
+fn refuse(status: u16, body: &RefusalBody) -> Response<Body> {
+    json_response(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST), body)
 }

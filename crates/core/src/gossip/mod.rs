@@ -16,13 +16,16 @@
 //!   A ── POST /gossip: what B's digest lacked, if anything ─► B
 //! ```
 //!
-//! If several nodes share a process, one of them gossips for all (`speaker`).
+//! If several nodes share a process, one of them gossips for all (`speaker`). While nothing but
+//! heartbeats changes, messages between processes have a short form (`abbreviation`).
 //!
 //! A node is alive as long as its version increases. A higher version is called *news*. Repeated
 //! messages are not news, and wall clocks are never compared. A phi accrual failure detector judges
 //! how long a node has been without news. Gossip never decides who votes, because the epoch does.
 //! It does spread which machines have been removed (`admission`).
 
+#[doc(hidden)]
+pub mod abbreviation;
 mod admission;
 mod config;
 mod member;
@@ -154,7 +157,12 @@ impl Gossip {
         match input {
             Input::Asked { ticket, message } => {
                 let answer = self.on_message(now, &message, out);
+                let begins_round = answer.is_ok() && self.is_round_of_speaker(&message);
                 out.push(Effect::Reply { ticket, answer });
+                if begins_round {
+                    self.next_round_at = now + self.wait_for_round_of_speaker();
+                    self.run_round(now, out);
+                }
             }
             Input::Answered { to, reply } => self.on_reply(now, to, &reply, out),
             Input::Failed { to } => {
@@ -173,34 +181,7 @@ impl Gossip {
         // together.
         let jitter = self.rng.random_range(900..=1100);
         self.next_round_at = now + self.config.interval * jitter / 1000;
-        self.table.increment_heartbeat();
-        // In a process with several nodes, one node gossips for all, and it deliberately skips some
-        // rounds. The failure detector must not blame the resulting heartbeat gaps on the network.
-        let deliberate_gap = self.config.interval
-            * if self.nodes_in_same_process.is_empty() {
-                0
-            } else {
-                speaker::ROUNDS_SKIPPED_AFTER_HEARTBEAT
-            };
-        let mut events = self.table.update_states(now, &self.config, deliberate_gap);
-        events.extend(self.table.forget_unconfigured_if(NodeTable::is_dead_with_reused_address));
-        self.emit_events(events, out);
-        self.forget_unadmitted_nodes(out);
-        let timeout = self.config.exchange_timeout;
-        self.exchanges_in_flight.retain(|_, since| now.since(*since) < timeout);
-        let targets = self
-            .choose_targets_for_shared_process(now)
-            .unwrap_or_else(|| self.choose_random_targets());
-        if targets.is_empty() {
-            return;
-        }
-        let mut request = self.base_request();
-        request.digest = Some(self.table.digest(now, &self.config));
-        let own = self.table.own_record();
-        request.nodes.insert(self.table.me().member.id.to_string(), own);
-        for to in targets {
-            self.start_exchange(now, to, request.clone(), out);
-        }
+        self.run_round(now, out);
     }
 
     /// Applies new settings, and the nodes that `seeds` configure. A node that is no longer
@@ -295,6 +276,43 @@ impl Gossip {
                 .collect(),
         });
         View { leader: self.leader(), nodes: nodes.collect() }
+    }
+
+    /// Checks which nodes have become silent, and sends this round's requests.
+    fn run_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.table.increment_heartbeat();
+        // In a process with several nodes, one node gossips for all, and it deliberately skips some
+        // rounds. The failure detector must not blame the resulting heartbeat gaps on the network.
+        let deliberate_gap = self.config.interval
+            * if self.nodes_in_same_process.is_empty() {
+                0
+            } else {
+                speaker::ROUNDS_SKIPPED_AFTER_HEARTBEAT
+            };
+        let mut events = self.table.update_states(now, &self.config, deliberate_gap);
+        events.extend(self.table.forget_unconfigured_if(NodeTable::is_dead_with_reused_address));
+        self.emit_events(events, out);
+        self.forget_unadmitted_nodes(out);
+        let timeout = self.config.exchange_timeout;
+        self.exchanges_in_flight.retain(|_, since| now.since(*since) < timeout);
+        let targets = self
+            .choose_targets_for_shared_process(now)
+            .unwrap_or_else(|| self.choose_random_targets());
+        if targets.is_empty() {
+            return;
+        }
+        let mut request = self.base_request();
+        request.digest = Some(self.table.digest(now, &self.config));
+        for to in targets {
+            let mut request = request.clone();
+            // The record saves a second request if the receiver lacks it. Within a process, that
+            // request is rare and cheap, so do not build the record in every round.
+            if !self.is_in_same_process(&to) {
+                let id = self.table.me().member.id;
+                request.nodes.insert(id.to_string(), self.table.own_record());
+            }
+            self.start_exchange(now, to, request, out);
+        }
     }
 
     /// Handles another node's gossip request: merges the records in it, and replies with the

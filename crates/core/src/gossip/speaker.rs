@@ -3,7 +3,8 @@
 //! A machine usually runs four nodes in one process, and it would be wasteful for each of them to
 //! gossip over the network. So only the *speaker*, the live node of the process with the lowest id,
 //! sends requests. It asks its *neighbours*, the other nodes of the process, which costs no network
-//! traffic, and a few remote nodes.
+//! traffic, and a few remote nodes. A neighbour has its own round when the speaker asks it, so that
+//! an idle process wakes once in each round, and not once for each node.
 //!
 //! A round is *calm* if there is recent news of every node. When the news of some node is late,
 //! each node gossips for itself, starting with the nodes that it would soon suspect. That costs
@@ -18,7 +19,7 @@ use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::table::Entry;
-use super::{Address, Gossip, State};
+use super::{Address, Gossip, GossipMessage, State};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, NodeId};
 
@@ -52,6 +53,25 @@ impl Gossip {
             self.publish(SPEAKER_METADATA_KEY, &speaker.to_string()).ok();
         }
         Self { nodes_in_same_process: neighbours, ..self }
+    }
+
+    /// Whether `request` begins a round of a node that gossips for this node's process.
+    pub(super) fn is_round_of_speaker(&self, request: &GossipMessage) -> bool {
+        let mut lower = self.nodes_in_same_process.range(..self.table.me().member.id);
+        request.digest.is_some() && lower.any(|id| request.sender_id == Some(u64::from(id.get())))
+    }
+
+    /// Returns how long this node waits for the speaker's next request before it begins a round by
+    /// itself. This is longer than the speaker's longest interval, but short enough that a round
+    /// takes place between the moment when a heartbeat is late and the suspicion of its node.
+    pub(super) fn wait_for_round_of_speaker(&self) -> Duration {
+        self.config.interval * 6 / 5
+    }
+
+    /// Whether `address` belongs to another node of this process.
+    pub(super) fn is_in_same_process(&self, address: &Address) -> bool {
+        let mut neighbours = self.nodes_in_same_process.iter().filter_map(|id| self.table.get(*id));
+        neighbours.any(|entry| entry.member.address == *address)
     }
 
     /// Returns the addresses to contact in this gossip round, if several nodes share this process.

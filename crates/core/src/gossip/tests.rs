@@ -161,6 +161,16 @@ fn nodes_that_share_a_process_send_little_and_suspect_no_node() {
 }
 
 #[test]
+fn the_nodes_of_a_process_have_their_rounds_when_their_speaker_asks() {
+    let mut net = Net::of_machines(1);
+    net.run(Duration::from_secs(3));
+    net.timer_wakeups = 0;
+    net.run(MINUTE);
+    let rounds_of_three_speakers = 3 * 300;
+    assert!(net.timer_wakeups < rounds_of_three_speakers * 5 / 4, "{}", net.timer_wakeups);
+}
+
+#[test]
 fn nodes_ask_for_themselves_when_their_speaker_is_silent() {
     for seed in 0..5 {
         let mut net = Net::of_machines(seed);
@@ -614,6 +624,8 @@ struct Net {
     has_machines: bool,
     /// The receiver of each request that went from one process to another.
     remote_requests: Vec<u8>,
+    /// How often the deadline of some node was reached.
+    timer_wakeups: u32,
     loss_percent: u32,
     /// The nodes on one side of a network partition. They can reach only each other.
     cut_off: BTreeSet<u8>,
@@ -638,6 +650,7 @@ impl Net {
             sent: 0,
             has_machines,
             remote_requests: Vec::new(),
+            timer_wakeups: 0,
             loss_percent: 0,
             cut_off: BTreeSet::new(),
             events: Vec::new(),
@@ -680,6 +693,7 @@ impl Net {
                 self.land(flight);
                 continue;
             }
+            self.timer_wakeups += 1;
             let numbers: Vec<u8> = self.nodes.keys().copied().collect();
             for number in numbers {
                 let mut out = Vec::new();

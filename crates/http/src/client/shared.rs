@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::StatusCode;
+use http_body_util::Full;
+use hyper::{Request, StatusCode};
 use paxosd_core::types::locks::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -31,16 +32,16 @@ struct AddressPool {
 }
 
 impl SharedPool {
-    /// Like [`HttpClient::post_json`], but over the shared connections. The call may first wait up
-    /// to `after` for a free connection, and then gets the full timeout again.
+    /// Like [`HttpClient::call`], but over the shared connections. The call may first wait up to
+    /// `after` for a free connection, and then gets the full timeout again.
     ///
     /// # Errors
     /// When the call fails, or no connection becomes free in time.
-    pub async fn post_json(
+    pub async fn call(
         &self,
         client: &HttpClient,
         (to, path): (&Address, &str),
-        json: Bytes,
+        request: Request<Full<Bytes>>,
         after: Duration,
     ) -> Result<Reply, ClientError> {
         let address = client.shared_ports.locate(to, path).0;
@@ -52,7 +53,7 @@ impl SharedPool {
                 entry.shared_client.get_or_insert_with(|| client.clone());
             HttpClient { pool: pool.clone(), tls: tls.clone(), ..client.clone() }
         });
-        let reply = client.post_json(to, path, json, after).await;
+        let reply = client.call(to, path, request, after).await;
         if !reply.as_ref().is_ok_and(|reply| reply.status != StatusCode::FORBIDDEN) {
             self.with_address_pool(&address, |entry| entry.shared_client = None);
         }
