@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use paxosd_config::Config;
 use paxosd_core::types::Instant;
@@ -14,6 +15,10 @@ use super::clock::Clock;
 
 /// A time so far in the future that the timer never fires. It stands for "no deadline".
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
+
+/// The timer is moved to a later deadline at most once in this time. The time is well below the
+/// default election timeout, so the timer never fires while the leader's heartbeats arrive.
+const POSTPONEMENT_INTERVAL_MIN: Duration = Duration::from_millis(125);
 
 /// Why a role's task has woken up.
 #[derive(Debug)]
@@ -41,6 +46,8 @@ pub(super) struct Wakeups {
     timer: Pin<Box<Sleep>>,
     /// When the timer will fire, or `None` if it has fired and must be set again.
     fires_at: Option<Instant>,
+    /// When the timer was last moved to a later deadline.
+    postponed_at: Instant,
 }
 
 impl Wakeups {
@@ -58,19 +65,15 @@ impl Wakeups {
             }
         }));
         let clock = shared.clock;
-        Self { changes, clock, timer: Box::pin(sleep_until(clock.to_tokio(NEVER))), fires_at: None }
+        let timer = Box::pin(sleep_until(clock.to_tokio(NEVER)));
+        Self { changes, clock, timer, fires_at: None, postponed_at: clock.now() }
     }
 
     /// Waits for a change or for `inputs`, at most until `deadline`.
     ///
-    /// The timer may fire before `deadline`, because it is reset only when the deadline moves
-    /// earlier. One needless wakeup costs less than resetting the timer every time.
+    /// The timer may fire before `deadline`; see [`Wakeups::set_timer`].
     pub(super) async fn next(&mut self, inputs: impl Future, deadline: Option<Instant>) -> Wakeup {
-        let deadline = deadline.unwrap_or(NEVER);
-        if self.fires_at.is_none_or(|at| deadline < at) {
-            self.timer.as_mut().reset(self.clock.to_tokio(deadline));
-            self.fires_at = Some(deadline);
-        }
+        self.set_timer(deadline.unwrap_or(NEVER));
         tokio::select! {
             biased;
             change = self.changes.recv() => change.unwrap_or(Wakeup::Stop),
@@ -82,5 +85,28 @@ impl Wakeups {
                 Wakeup::Time
             }
         }
+    }
+
+    /// Makes the timer fire no later than `deadline`.
+    ///
+    /// A busy role moves its deadline with each input, and setting the timer each time would cost
+    /// more than a needless wakeup now and then. For an idle process, a wakeup is the larger cost.
+    /// So the timer follows a later deadline, but only a few times a second.
+    fn set_timer(&mut self, deadline: Instant) {
+        match self.fires_at {
+            Some(fires_at) if deadline == fires_at => return,
+            Some(fires_at) if deadline > fires_at => {
+                let now = self.clock.now();
+                if now.since(self.postponed_at) < POSTPONEMENT_INTERVAL_MIN {
+                    return;
+                }
+                self.postponed_at = now;
+                // Replace the timer. After a `reset` to a later time, tokio would still wake the
+                // thread at the earlier time.
+                self.timer.set(sleep_until(self.clock.to_tokio(deadline)));
+            }
+            Some(_) | None => self.timer.as_mut().reset(self.clock.to_tokio(deadline)),
+        }
+        self.fires_at = Some(deadline);
     }
 }
