@@ -201,6 +201,14 @@ pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, S
     read_reusing_certificates(config, node, [None, None])
 }
 
+/// Returns whether `config` names any file that [`read_reusing_certificates`] reads for `node`.
+pub(super) fn names_credential_files(config: &Config, node: &NodeConfig) -> bool {
+    callers::tls_files(config, node).is_some()
+        || TlsFiles::of(config, &node.name).is_some()
+        || NamedFile::tokens(config).is_some()
+        || NamedFile::node_keys(config).is_some()
+}
+
 /// Like [`read`], but reuses certificates that are already validated if their files have not
 /// changed. `known` are those of the node's own port, and `known_to_callers` those of a separate
 /// port for callers.

@@ -31,8 +31,8 @@ use tracing::{info, warn};
 
 #[doc(hidden)]
 pub use self::failures::LoginFailures;
-use self::files::read_reusing_certificates;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
+use self::files::{names_credential_files, read_reusing_certificates};
 pub use self::inspection::Inspection;
 #[doc(hidden)]
 pub use self::openings::guessable_key_file;
@@ -297,11 +297,11 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         shared.access.set_unlisted_node_permissions(unlisted);
         shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.certificates();
-        match tokio::task::spawn_blocking(move || {
-            read_reusing_certificates(&config, Some(&me), known)
-        })
-        .await
-        {
+        // Without files nothing can block, so do not wake another thread every second.
+        let may_block = names_credential_files(&config, &me);
+        let read = move || read_reusing_certificates(&config, Some(&me), known);
+        let outcome = if may_block { tokio::task::spawn_blocking(read).await } else { Ok(read()) };
+        match outcome {
             // A half-written token or key file may happen to parse. So apply a change only after
             // two reads in a row have found the same content.
             Ok(Ok(found))
