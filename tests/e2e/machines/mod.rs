@@ -12,6 +12,7 @@ pub(crate) mod etcd_flags;
 mod etcd_restore;
 mod format_max;
 pub(crate) mod group;
+mod idle;
 mod init_calls;
 mod library;
 pub(crate) mod logins;
