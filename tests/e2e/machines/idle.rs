@@ -11,7 +11,7 @@ use crate::Cluster;
 const WINDOW: Duration = Duration::from_secs(3);
 
 /// The bytes that three machines may send each other in `WINDOW`, without the headers of TCP and
-/// IP. They send about 13,000. Heartbeats in full would add 35,000, and gossip in full 35,000.
+/// IP. They send about 13,000. Heartbeats in full would add about 35,000, and so would gossip.
 const BYTES_MAX: u64 = 20_000;
 
 #[test]

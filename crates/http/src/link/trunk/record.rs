@@ -7,8 +7,8 @@
 //! never arrive. A CRC-32C covers everything.
 //!
 //! A REPLAY record is shorter, because an idle cluster sends little else. Its first byte has the
-//! kind in the upper four bits, and the length of the body in the lower four bits. The body follows,
-//! and with [`Checks::All`] a CRC-32C of both.
+//! kind in the upper four bits, and the length of the body in the lower four bits. The body
+//! follows, and with [`Checks::All`] a CRC-32C of both.
 
 use std::collections::VecDeque;
 use std::io;
