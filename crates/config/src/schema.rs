@@ -189,6 +189,15 @@ section! {
 }
 
 section! {
+    /// Which proposer leads.
+    #[non_exhaustive]
+    Leader {
+        /// Whether a leader that stays slow or far away hands over to a clearly faster proposer.
+        automatic_handover: bool = true, [flag], now;
+    }
+}
+
+section! {
     /// How the leader proposes writes.
     Proposer {
         /// Maximum number of slots in flight. At the limit, new writes wait for the next batch.
@@ -652,6 +661,9 @@ pub struct Config {
     /// How the nodes notice that the leader has failed, and elect a new one.
     #[serde(default)]
     pub election: Election,
+    /// Which proposer leads.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leader: Leader,
     /// How the leader proposes writes.
     #[serde(default)]
     pub proposer: Proposer,
@@ -722,6 +734,7 @@ pub(super) const TOP_LEVEL_SETTINGS: SettingKinds =
 pub(super) const SECTIONS: &[(&str, SettingKinds)] = &[
     ("cluster", Cluster::SETTINGS),
     ("election", Election::SETTINGS),
+    ("leader", Leader::SETTINGS),
     ("proposer", Proposer::SETTINGS),
     ("acceptor", Acceptor::SETTINGS),
     ("learner", Learner::SETTINGS),

@@ -189,7 +189,7 @@ impl World {
     }
 }
 
-fn median(mut times: Vec<Duration>) -> Duration {
+pub(crate) fn median(mut times: Vec<Duration>) -> Duration {
     let middle = times.len() / 2;
     *times.select_nth_unstable(middle).1
 }

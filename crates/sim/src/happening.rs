@@ -54,6 +54,8 @@ pub(crate) enum Happening {
     GossipDue(NodeId, u64),
     /// Something may be due for a node's detours.
     DetoursDue(NodeId, u64),
+    /// A proposer reads the round trips of the others, and publishes its own.
+    ExchangeRoundTrips(NodeId, u64),
     /// What a node says in gossip arrives.
     Word(Route, Word),
     /// A caller's read reaches a learner.

@@ -8,7 +8,7 @@
 //! - `network`, [`disk`]: the simulated links and disks, with their faults.
 //! - `host`, `acceptor_host`, `learner_host`: run one role.
 //! - `roles`: creates the nodes of each role.
-//! - `gossip`: how nodes learn of one another.
+//! - `gossip`: how nodes learn of one another. `round_trips`: what proposers publish there.
 //! - `detours`: how nodes pass messages on for one another.
 //! - `member_file`: edits of the members in the configuration file, and the rules for these.
 //! - `world`, `happening`, `queue`: the events in their order, and the starts and stops of nodes.
@@ -30,6 +30,7 @@
 //! - [`model`]: a model checker: the same code in every state within small bounds.
 //! - [`rollout`]: a separate model of Kubernetes, which tests the planner of rollouts.
 //! - [`takeover`]: a separate model of etcd, which tests the takeover. [`seeded`] runs both models.
+//! - [`straggler`]: one slow machine, and the times of calls at the others.
 //! - [`costs`]: what fixed scenarios send and write.
 
 mod acceptor_host;
@@ -67,11 +68,13 @@ mod restored;
 pub mod rng;
 mod roles;
 pub mod rollout;
+mod round_trips;
 pub mod runner;
 pub mod seeded;
 mod slow;
 mod split;
 pub mod story;
+pub mod straggler;
 pub mod takeover;
 mod trace;
 mod verdicts;

@@ -13,7 +13,7 @@ use sim::model::{self, Outcome};
 use sim::plan::Plan;
 use sim::runner::{self, Summary};
 use sim::seeded::{self, Model};
-use sim::{Keeps, rollout, story, takeover};
+use sim::{Keeps, rollout, story, straggler, takeover};
 
 /// Simulates a whole cluster for each seed and checks every event.
 #[derive(Debug, Parser)]
@@ -68,6 +68,8 @@ enum Verb {
     Rollout(ModelSeeds),
     /// Tests the takeover from etcd against a model of etcd and of its operator.
     Takeover(ModelSeeds),
+    /// Checks that one slow machine does not slow the calls at the others.
+    Straggler(ModelSeeds),
 }
 
 /// Which seeds of a separate model to run.
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
         Some(Verb::Model { quick }) => return exit(explore(*quick)),
         Some(Verb::Rollout(seeds)) => return exit(run_model("rollout", rollout::run, seeds)),
         Some(Verb::Takeover(seeds)) => return exit(run_model("takeover", takeover::run, seeds)),
+        Some(Verb::Straggler(seeds)) => return exit(run_model("straggler", straggler::run, seeds)),
         None => {}
     }
     match plan(&arguments) {

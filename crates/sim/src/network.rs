@@ -303,7 +303,8 @@ impl Link {
         rng: &mut SimRng,
     ) -> Flight {
         let span = if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, rng) };
-        let span = span + options.extra_delay(id.route);
+        let by_handicap = options.slow_links.as_ref().map(|it| it.delay(now, id.route, options));
+        let span = span + options.extra_delay(id.route) + by_handicap.unwrap_or_default();
         let mut at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
         if let Some(rate) = options.bandwidth.filter(|_| !options.is_in_memory(id.route)) {
             let frame = frame::encode(&envelope);

@@ -10,6 +10,7 @@ use paxosd_core::types::{LogLimits, Role};
 use rand::RngExt;
 
 use crate::rng::SimRng;
+use crate::straggler::SlowLinks;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,6 +173,8 @@ pub(crate) struct Options {
     pub(crate) bandwidth: Option<u64>,
     /// The place of a machine whose messages take so much longer, in both directions.
     pub(crate) far_machine: Option<(u64, Duration)>,
+    /// The links that a handicap makes slow.
+    pub(crate) slow_links: Option<SlowLinks>,
     /// Whether the delays change while faults strike.
     pub(crate) changes_delays: bool,
 }
@@ -277,6 +280,7 @@ impl Options {
             edits_file: changes_members && rng.random_bool(0.5),
             bandwidth: None,
             far_machine: None,
+            slow_links: None,
             changes_delays: false,
         }
         .slowed(rng)

@@ -44,6 +44,9 @@ use crate::workload::Workload;
 /// Events of one run at most: more mean that something turns in a circle.
 const EVENTS_MAX: u64 = 3_000_000;
 
+/// Gossip waits for a paused node that continues within this time.
+const SHORT_PAUSE_MAX: Duration = Duration::from_millis(100);
+
 /// Whether a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Liveness {
@@ -80,6 +83,8 @@ pub(crate) struct Node {
     pub(crate) words: u64,
     pub(crate) disk: SharedDisk,
     pub(crate) slowness: u32,
+    /// When its last pause ends.
+    paused_until: Instant,
     /// Since when it has been asked to leave.
     pub(crate) leaves_since: Option<Instant>,
     pub(crate) doom: Option<Doom>,
@@ -118,7 +123,12 @@ pub(crate) struct World {
     pub(crate) verdicts: Verdicts,
     pub(crate) formats: Formats,
     queue: Queue,
-    elections: u64,
+    /// How many elections were won.
+    pub(crate) elections: u64,
+    /// How often a leader has handed over because another proposer was faster.
+    pub(crate) automatic_handovers: u64,
+    /// The proposers whose new round trips do not reach the others.
+    pub(crate) silent_proposers: BTreeSet<NodeId>,
     /// Faults drawn by now.
     pub(crate) strikes: u64,
     /// The node that acts.
@@ -168,6 +178,8 @@ impl World {
             formats: Formats::default(),
             queue: Queue::default(),
             elections: 0,
+            automatic_handovers: 0,
+            silent_proposers: BTreeSet::new(),
             strikes: 0,
             actor: None,
             programs: BTreeMap::new(),
@@ -298,6 +310,7 @@ impl World {
                 words: 0,
                 disk: Rc::new(RefCell::new(disk)),
                 slowness: 1,
+                paused_until: Instant::default(),
                 leaves_since: None,
                 doom: None,
                 inbox: Vec::new(),
@@ -326,6 +339,9 @@ impl World {
     }
 
     fn happen(&mut self, happening: Happening) {
+        if let Some(resumes_at) = self.end_of_short_pause(&happening) {
+            return self.schedule_at(resumes_at, happening);
+        }
         match happening {
             Happening::Arrive(flight) => self.on_arrive(*flight),
             Happening::Turn(id, life) => self.on_turn(id, life),
@@ -354,6 +370,7 @@ impl World {
             Happening::Think(id) => self.on_think(id),
             Happening::GossipDue(id, life) => self.on_gossip_due(id, life),
             Happening::DetoursDue(id, life) => self.on_detours_due(id, life),
+            Happening::ExchangeRoundTrips(id, life) => self.exchange_round_trips(id, life),
             Happening::Word(route, word) => self.on_word(route, word),
             Happening::Read { learner, token } => self.on_read(learner, token),
             Happening::ReadAnswered { learner, token, index, keys } => {
@@ -376,6 +393,18 @@ impl World {
                 self.on_judge();
             }
         }
+    }
+
+    /// Returns when the node continues that `happening` is for, if that is gossip and the node is
+    /// paused only briefly. Such gossip waits in the node's socket, and does not time out.
+    fn end_of_short_pause(&self, happening: &Happening) -> Option<Instant> {
+        let (Happening::GossipDue(id, _) | Happening::Word(Route { to: id, .. }, _)) = happening
+        else {
+            return None;
+        };
+        let node = self.nodes.get(id).filter(|node| node.liveness == Liveness::Paused)?;
+        let left = node.paused_until.since(self.now);
+        (!left.is_zero() && left <= SHORT_PAUSE_MAX).then_some(node.paused_until)
     }
 
     pub(crate) fn is_up(&self, id: NodeId) -> bool {
@@ -764,6 +793,7 @@ impl World {
             && node.liveness == Liveness::Up
         {
             node.liveness = Liveness::Paused;
+            node.paused_until = self.now + span;
             // On some machines, everything stands still.
             if let Some(Host::Learner(learner)) = &mut node.host
                 && id.get().is_multiple_of(2)
@@ -828,6 +858,9 @@ impl World {
                 self.plan_ring(id);
                 self.plan_gossip(id);
                 self.start_detours(id);
+                if role == Role::Proposer {
+                    self.plan_round_trip_exchange(id);
+                }
             }
             Err(error) => self.on_failed_start(id, &error),
         }

@@ -723,6 +723,30 @@ bugs! {
     /// A leader with long round trips to its quorum still proposes one slot at a time, and has only
     /// one learner count the votes.
     IgnoreDistance,
+    /// A slow or distant leader never hands over by itself.
+    StayWhenSlow,
+    /// A proposer times its probes from when it sends them, and so misses its own stalls.
+    HideOwnStalls,
+    /// The leader compares the proposers without the times of the acceptors' disks.
+    IgnoreLeadersDisk,
+    /// A leader hands over because of a delay that its load causes.
+    BlameLeaderForLoad,
+    /// A leader hands over as soon as another proposer seems faster.
+    HandOverForHiccup,
+    /// A leader hands over to a proposer that has not measured its round trips again.
+    TrustOldReport,
+    /// The pause after an automatic handover does not grow.
+    KeepHandingOver,
+    /// A leader that an operator has chosen hands over by itself.
+    OverruleOperator,
+    /// The proposer with the lowest id succeeds a leader, however far away it is.
+    SucceedById,
+    /// The leader takes its quorum for near, although the disk of the near acceptor hangs.
+    CountHungDiskAsNear,
+    /// A former leader that is refused runs phase 1 without asking whether there is a leader.
+    PrepareWithoutPreVote,
+    /// The leader repeats phase 1 for a learner that returns, although another learner has the slot.
+    ElectForLateLearner,
     /// The leader delays its requests to a nearby acceptor, while a distant acceptor gets each
     /// write at once.
     WaitForFarAcceptor,

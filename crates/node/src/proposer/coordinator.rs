@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tracing::debug;
 
-use super::{Call, ProposerHandle, file};
+use super::{Call, ProposerHandle, file, round_trips};
 use crate::clock::sleep_until_next_second;
 use crate::gossip::{self, GossipHandle};
 use crate::inbox::Input;
@@ -209,6 +209,7 @@ impl CoordinatorHost {
     ) {
         match input {
             CoordinatorInput::Observe(view, gossip) => {
+                round_trips::exchange(&self.shared, now, proposer, &view, &gossip);
                 self.gossip = Some(gossip);
                 let observed = observation(&self.shared, &view);
                 self.drive(now, proposer, |coordinator, context, out| {

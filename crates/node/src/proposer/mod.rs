@@ -5,6 +5,7 @@ mod coordinator;
 pub mod file;
 #[doc(hidden)]
 pub mod format;
+mod round_trips;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,6 +131,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         .with_command_bytes_max(config.command_bytes_max())
         .polling_formats()
         .adapting();
+    proposer.set_automatic_handover(config.leader.automatic_handover);
     set_file_unless_copy(&mut proposer, &config);
     let task = Task {
         shared: shared.clone(),
@@ -297,6 +299,7 @@ impl Task {
     /// Passes the settings and the node list of `config` to the proposer.
     fn set_settings(&mut self, config: &Config) {
         self.coordinator.on_config(config, self.proposer.formed());
+        self.proposer.set_automatic_handover(config.leader.automatic_handover);
         set_file_unless_copy(&mut self.proposer, config);
         let input = proposer::Input::Settings(settings_of(config));
         self.proposer.step(self.shared.clock.now(), input, &mut self.pending_effects);

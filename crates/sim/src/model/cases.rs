@@ -8,6 +8,7 @@ use super::{
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rollout::first_seeds_hold;
+use crate::straggler::leaders;
 use crate::{bulk, distance, fleet, mounts, slow, takeover};
 
 /// A case, and the bug that it shows.
@@ -339,6 +340,27 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::IgnoreThroughput, play: bulk::leases_outlast_bulk_writes },
     Case { bug: Bug::SendTooLate, play: bulk::leases_outlast_bulk_writes },
     Case { bug: Bug::KeepShortPhase1, play: slow::a_leader_is_elected_on_slow_disks },
+    Case { bug: Bug::StayWhenSlow, play: leaders::a_far_leader_hands_over },
+    Case { bug: Bug::HideOwnStalls, play: leaders::a_leader_with_a_tenth_of_a_core_hands_over },
+    Case { bug: Bug::IgnoreLeadersDisk, play: leaders::a_leader_with_a_slow_disk_hands_over },
+    Case { bug: Bug::BlameLeaderForLoad, play: leaders::an_overloaded_leader_stays },
+    Case { bug: Bug::HandOverForHiccup, play: leaders::a_leader_stays_through_a_hiccup },
+    Case { bug: Bug::TrustOldReport, play: leaders::a_leader_does_not_trust_old_reports },
+    Case {
+        bug: Bug::KeepHandingOver,
+        play: leaders::slowness_that_follows_the_leader_soon_stops_moving_it,
+    },
+    Case {
+        bug: Bug::OverruleOperator,
+        play: leaders::the_operators_leader_stays_until_the_next_election,
+    },
+    Case { bug: Bug::SucceedById, play: leaders::a_near_machine_succeeds_a_leader },
+    Case {
+        bug: Bug::CountHungDiskAsNear,
+        play: leaders::writes_overlap_when_they_need_the_far_vote,
+    },
+    Case { bug: Bug::PrepareWithoutPreVote, play: leaders::a_former_leader_causes_no_election },
+    Case { bug: Bug::ElectForLateLearner, play: leaders::a_former_leader_causes_no_election },
     Case { bug: Bug::IgnoreDistance, play: distance::each_call_takes_one_round_trip },
     Case { bug: Bug::WaitForFarAcceptor, play: distance::near_machines_do_not_wait_for_a_far_one },
     Case {

@@ -89,7 +89,7 @@ fn hand_over_if_removed(
     for (node, removed_leader) in observed.published(REMOVED_LEADER_KEY) {
         if removed_leader == own_number
             && !planted(Bug::RemovedLeaderStays)
-            && context.proposer.hand_over(context.now, ProposerId(node)).is_ok()
+            && context.proposer.hand_over_for_edit(context.now, ProposerId(node)).is_ok()
         {
             return out.push(Effect::Event(Event::RemovedByFileOf(node)));
         }

@@ -236,8 +236,9 @@ impl RunningRequest {
         // held edit that most machines have, and one of those machines must then apply it.
         let holders = TableFollower::holders_of_foreign_edit(context, &coordinator.observed);
         if !holders.is_empty() && !planted(Bug::ApplyOnlyOwnEdit) {
-            let hands_over =
-                |holder: &ProposerId| context.proposer.hand_over(context.now, *holder).is_ok();
+            let hands_over = |holder: &ProposerId| {
+                context.proposer.hand_over_for_edit(context.now, *holder).is_ok()
+            };
             if holders.iter().any(hands_over) {
                 return Ok(Step::Enter(Stage::AwaitingResignation));
             }

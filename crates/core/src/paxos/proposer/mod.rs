@@ -10,8 +10,9 @@
 //! ```text
 //!            epoch found            no heartbeat          no leader             promises
 //!  Formation ──────────► Following ───────────► PreVoting ─────────► Preparing ─────────► Leading
-//!                          ▲   │                   │                  ▲  │  ▲               │  │
-//!                          │   └─ leader resigns ──┼──────────────────┘  │  └── new ballot ─┘  │
+//!                          ▲   │                   │ ▲                ▲  │                  │  │
+//!                          │   │                   │ └────────────────┼──┼── new ballot ────┘  │
+//!                          │   └─ leader resigns ──┼──────────────────┘  │                     │
 //!                          └───────────────────────┴─────────────────────┴─────────────────────┘
 //!                                     timeout, another leader, or a handover
 //! ```
@@ -20,11 +21,13 @@
 //!   return a transition, and carries out that transition. Begin reading there.
 //! - `shared` contains the state that outlives the phases. The handlers borrow it.
 //! - `config`, `members` and `status` contain the types that the host provides and receives.
+//! - `speed` contains the calls with which the proposers find the fastest leader.
 
 mod config;
 mod members;
 mod phase;
 mod shared;
+mod speed;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -34,9 +37,11 @@ use std::task::Poll;
 pub use self::config::{Peers, ProposerConfig, ProposerSettings};
 pub use self::members::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
 use self::phase::Phase;
+#[doc(hidden)]
+pub use self::phase::{AutomaticHandover, FormatQuery, FormatReply};
 pub use self::phase::{Calling, HandOverRefusal};
 #[doc(hidden)]
-pub use self::phase::{FormatQuery, FormatReply};
+pub use self::shared::ROUND_TRIPS_KEY;
 use self::shared::Shared;
 pub use self::status::{Current, ProposerStatus};
 use super::edits::FilePlan;
@@ -142,8 +147,8 @@ impl Proposer {
     /// timeouts to them.
     #[doc(hidden)]
     #[must_use]
-    pub fn adapting(mut self) -> Self {
-        self.shared.distance.start_measuring();
+    pub const fn adapting(mut self) -> Self {
+        self.shared.probes.enable();
         self
     }
 
@@ -196,7 +201,7 @@ impl Proposer {
             Input::Received { from, epoch, message } => {
                 phase.on_message(shared, now, from, epoch, message, out);
             }
-            Input::LinkUp(node) => phase.on_link_up(shared, node, out),
+            Input::LinkUp(node) => phase.on_link_up(shared, now, node, out),
             Input::LinkDown(node) => phase.on_link_down(shared, now, node),
             Input::Readable(node, format) => shared.cluster.set_readable_format(node, format),
             Input::Peers(peers) => shared.cluster.set_peers(peers),
@@ -224,11 +229,23 @@ impl Proposer {
     }
 
     /// Begins to hand leadership over to `successor`. This proposer finishes its slots in flight,
-    /// resigns, and continues as a follower. If `successor` is this proposer, nothing happens.
+    /// resigns, and continues as a follower. If `successor` is this proposer, it stays the leader.
+    /// In both cases, `successor` does not hand over by itself, however slow it is.
     ///
     /// # Errors
     /// If the handover cannot begin now. Nothing has changed then.
     pub fn hand_over(
+        &mut self,
+        now: Instant,
+        successor: ProposerId,
+    ) -> Result<(), HandOverRefusal> {
+        let leading = self.phase.as_leading_mut().ok_or(HandOverRefusal::NotLeader)?;
+        leading.hand_over_for_operator(&mut self.shared, now, successor)
+    }
+
+    /// Like [`Proposer::hand_over`], because only `successor` can apply an edit of the
+    /// configuration file. The successor may later hand over by itself.
+    pub(in crate::paxos) fn hand_over_for_edit(
         &mut self,
         now: Instant,
         successor: ProposerId,

@@ -126,7 +126,7 @@ impl Proposer {
         self.shared.distance.take_measured_round_trips()
     }
 
-    /// Returns whether every quorum contains an acceptor with a long round-trip time. As a leader,
+    /// Returns whether a value needs the vote of an acceptor with a long round-trip time. As a leader,
     /// this proposer then keeps more slots in flight, and lets every learner count the votes
     /// itself.
     #[doc(hidden)]

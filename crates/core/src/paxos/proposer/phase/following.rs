@@ -2,7 +2,8 @@
 //!
 //! Two proposers that run phase 1 at the same time can refuse each other's ballots for ever (Paxos
 //! Made Simple §2.4). So followers must not time out together. After an event that all of them see
-//! at once, they go in the order of their ids. Otherwise each adds a random time to its wait.
+//! at once, they go in turn. Otherwise each adds a random time to its wait. In both cases, a
+//! proposer that would be a slow leader waits for the faster ones.
 
 use std::time::Duration;
 
@@ -27,9 +28,15 @@ impl Following {
     /// Creates a follower that starts a pre-vote after a random time, plus the election timeout if
     /// a leader is alive.
     pub(super) fn new(shared: &mut Shared, now: Instant) -> Self {
-        let jitter = shared.random.jitter(shared.config.settings.timeout / 2);
+        let jitter_max = shared.config.settings.timeout / 2;
+        let jitter = shared.random.jitter(jitter_max);
         let wait = match shared.live_leader_ballot(now) {
-            Some(_) => shared.election_timeout(now) + jitter,
+            Some(leader) => {
+                let others = shared.possible_successors().filter(|&id| id != leader.proposer);
+                let is_slow = shared.candidates.is_slower_than_any(shared.config.me, others);
+                let wait_for_faster = if is_slow { jitter_max } else { Duration::ZERO };
+                shared.election_timeout(now) + wait_for_faster + jitter
+            }
             None => jitter,
         };
         Self { start_pre_vote_at: now + wait }
@@ -44,13 +51,13 @@ impl Following {
         Self { start_pre_vote_at: now + wait }
     }
 
-    /// Creates a follower whose link to the leader has broken. The proposer with the lowest id
-    /// starts a pre-vote at once, and each further proposer one heartbeat interval later.
+    /// Creates a follower whose link to the leader has broken. The proposer that ranks first starts
+    /// a pre-vote at once, and each further proposer one heartbeat interval later.
     pub(super) fn after_leader_loss(shared: &Shared, now: Instant) -> Self {
+        let me = shared.config.me;
+        let ranking = shared.candidates.sorted(shared.possible_successors().chain([me]));
         let earlier =
-            shared.cluster.connected_proposers_with_lower_id(shared.config.me).filter(|&node| {
-                shared.cluster.is_on_voting_machine(node) && !planted(Bug::SucceedTogether)
-            });
+            ranking.into_iter().take_while(|&id| id != me && !planted(Bug::SucceedTogether));
         let wait: Duration = earlier.map(|_| shared.config.settings.heartbeat).sum();
         Self { start_pre_vote_at: now + wait }
     }

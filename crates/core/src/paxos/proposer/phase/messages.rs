@@ -13,7 +13,7 @@ use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, Refusal, Submission, ToLearner, ToProposer};
 use crate::paxos::pre_vote::UNSOLICITED_REPLY_NONCE;
 use crate::paxos::proposer::Effect;
-use crate::paxos::proposer::shared::{MessageId, Shared};
+use crate::paxos::proposer::shared::{MessageId, Shared, Successor};
 use crate::types::{
     AcceptorId, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, SessionId, Slot,
 };
@@ -88,14 +88,14 @@ impl Phase {
         let format_before = shared.log.format();
         self.update_shared_state(shared, now, from, &message, out);
         match (self, message) {
-            // The sender has been replaced by the leader that this proposer follows.
-            (_, Heartbeat { ballot }) if Some(ballot) < shared.leadership.followed_ballot() => None,
+            (_, Heartbeat { ballot }) if shared.leadership.is_replaced(ballot) => None,
 
             (Self::Following(_) | Self::PreVoting(_), Heartbeat { ballot }) => {
                 Some(Transition::FollowLeader(ballot))
             }
-            (Self::Following(_) | Self::PreVoting(_), Resign { .. }) => {
-                shared.may_lead().then_some(Transition::TakeOver)
+            (Self::Following(_) | Self::PreVoting(_), Resign { ballot }) => {
+                let is_pinned = Successor::is_chosen_by_operator(shared.config.me, ballot);
+                shared.may_lead().then_some(Transition::TakeOver { is_pinned })
             }
             (Self::PreVoting(pre_voting), LeaderAlive { acceptor, nonce, led, .. }) => {
                 pre_voting.on_reply(shared, now, acceptor, nonce, led)
@@ -170,7 +170,6 @@ impl Phase {
         message: &ToProposer,
         out: &mut Vec<Effect>,
     ) {
-        let settings = &shared.config.settings;
         match *message {
             ToProposer::Promise { acceptor, ballot, .. } => {
                 shared.voters.on_reply(now, acceptor);
@@ -190,32 +189,50 @@ impl Phase {
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
                 shared.voters.on_reply(now, acceptor);
-                let is_busy = self.as_leading().is_some_and(|leading| leading.is_busy(shared));
-                shared.distance.on_reply(now, acceptor, nonce, is_busy, &shared.cluster);
+                self.on_probe_reply(shared, now, acceptor, nonce);
                 if let Some(promised) = promised {
                     shared.leadership.observe_ballot(promised);
                     if led && nonce == UNSOLICITED_REPLY_NONCE {
                         // The acceptor has answered a heartbeat with `LeaderAlive` instead of
                         // `HeartbeatAck`. Count it as a reply all the same, for the detection of
                         // stalled processes.
-                        shared.stalls.on_ack_without_ballot(now, acceptor.node(), settings);
+                        shared.stalls.on_ack_without_ballot(
+                            now,
+                            acceptor.node(),
+                            &shared.config.settings,
+                        );
                     }
                 }
             }
             ToProposer::HeartbeatAck { acceptor, ballot, .. } => {
                 shared.voters.on_reply(now, acceptor);
-                shared.stalls.on_heartbeat_or_ack(now, acceptor.node(), ballot, settings);
+                shared.stalls.on_heartbeat_or_ack(
+                    now,
+                    acceptor.node(),
+                    ballot,
+                    &shared.config.settings,
+                );
             }
             ToProposer::Heartbeat { ballot } => {
                 shared.leadership.observe_ballot(ballot);
-                shared.stalls.on_heartbeat_or_ack(now, ballot.proposer.node(), ballot, settings);
+                shared.stalls.on_heartbeat_or_ack(
+                    now,
+                    ballot.proposer.node(),
+                    ballot,
+                    &shared.config.settings,
+                );
             }
             ToProposer::Resign { ballot } => {
                 shared.leadership.observe_ballot(ballot);
                 shared.leadership.on_resign(ballot);
             }
             ToProposer::ResolveSlots { from_slot, .. } => {
-                shared.stuck_learners.on_request(now, LearnerId(from), from_slot, settings.timeout);
+                shared.stuck_learners.on_request(
+                    now,
+                    LearnerId(from),
+                    from_slot,
+                    shared.config.settings.timeout,
+                );
             }
             ToProposer::Delivered { slot, format, quota, file, .. } => {
                 shared.log.on_delivered(slot, format, quota, file);
@@ -228,6 +245,16 @@ impl Phase {
             | ToProposer::Joins
             | ToProposer::AskEpoch => {}
         }
+    }
+
+    /// Records the round trip to `acceptor`, if its `LeaderAlive` with `nonce` answers a probe.
+    fn on_probe_reply(&self, shared: &mut Shared, now: Instant, acceptor: AcceptorId, nonce: u64) {
+        let by_load = self.delay_by_load(shared);
+        let Some(elapsed) = shared.probes.on_reply(now, acceptor, nonce, by_load) else { return };
+        let is_busy = self.as_leading().is_some_and(|leading| leading.is_busy(shared));
+        let vote_times = self.vote_times(shared);
+        shared.distance.record_round_trip(acceptor, elapsed, is_busy);
+        shared.distance.update_far_flags(&shared.cluster, &vote_times);
     }
 
     /// Handles the commands that a gateway or a learner submits to be proposed.

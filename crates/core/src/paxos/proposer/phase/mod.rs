@@ -20,13 +20,14 @@ mod preparing;
 mod promises;
 mod transition;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use self::following::Following;
 use self::formation::Formation;
 #[cfg(test)]
 pub(super) use self::leading::WAIT_FOR_LINKS_AFTER_ELECTION;
-pub use self::leading::{Calling, FormatQuery, FormatReply, HandOverRefusal};
+pub use self::leading::{AutomaticHandover, Calling, FormatQuery, FormatReply, HandOverRefusal};
 pub(super) use self::leading::{Leading, Pipeline};
 use self::pre_voting::PreVoting;
 use self::preparing::Preparing;
@@ -81,18 +82,33 @@ impl Phase {
 
     /// Returns when `tick` must be called next, or `None` once the proposer has shut down.
     pub(super) fn deadline(&self, shared: &Shared) -> Option<Instant> {
-        match self {
-            Self::Forming(formation) => Some(formation.deadline()),
-            Self::Following(following) => Some(following.deadline()),
-            Self::PreVoting(pre_voting) => Some(pre_voting.deadline()),
-            Self::Preparing(preparing) => Some(preparing.deadline()),
-            Self::Leading(leading) => Some(leading.deadline(shared)),
-            Self::Left => None,
-        }
+        let deadline = match self {
+            Self::Forming(formation) => formation.deadline(),
+            Self::Following(following) => following.deadline(),
+            Self::PreVoting(pre_voting) => pre_voting.deadline(),
+            Self::Preparing(preparing) => preparing.deadline(),
+            Self::Leading(leading) => leading.deadline(shared),
+            Self::Left => return None,
+        };
+        Some(shared.probes.deadline().map_or(deadline, |probes| probes.min(deadline)))
+    }
+
+    /// Returns how long each acceptor takes to vote. Only a leader knows that.
+    pub(super) fn vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
+        self.as_leading().map(|leading| leading.vote_times(shared)).unwrap_or_default()
+    }
+
+    /// Returns the delay that this proposer's own load can explain. Only a leader has load.
+    fn delay_by_load(&self, shared: &Shared) -> Duration {
+        self.as_leading().map_or(Duration::ZERO, |leading| leading.delay_by_load(shared))
     }
 
     /// Handles the timers of the current phase that are due at `now`.
     pub(super) fn tick(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        if shared.probes.deadline().is_some_and(|due| due <= now) && !matches!(self, Self::Left) {
+            let by_load = self.delay_by_load(shared);
+            shared.probes.send_round(now, by_load, &shared.cluster, &mut shared.random, out);
+        }
         let transition = match self {
             Self::Forming(formation) => return formation.tick(shared, now, out),
             Self::Following(following) => following.tick(shared, now),
@@ -106,13 +122,8 @@ impl Phase {
         }
     }
 
-    /// Does the work that waits for the end of a batch of inputs: sends due round-trip probes, and
-    /// handles the queued commands.
+    /// Handles the queued commands, which wait for the end of a batch of inputs.
     pub(super) fn flush(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
-        if shared.distance.is_probe_check_due(now) {
-            let Shared { distance, config, cluster, random, .. } = shared;
-            distance.send_probes(now, config.settings.heartbeat, cluster, random, out);
-        }
         if let Self::Leading(leading) = self {
             if let Some(transition) = leading.flush(shared, now, out) {
                 self.apply_transition(shared, now, transition, out);
@@ -124,7 +135,13 @@ impl Phase {
     }
 
     /// Repeats the requests that `node` may have missed while its link was down.
-    pub(super) fn on_link_up(&self, shared: &mut Shared, node: NodeId, out: &mut Vec<Effect>) {
+    pub(super) fn on_link_up(
+        &self,
+        shared: &mut Shared,
+        now: Instant,
+        node: NodeId,
+        out: &mut Vec<Effect>,
+    ) {
         shared.cluster.on_link_up(node);
         let acceptor = AcceptorId(node);
         if self.acceptors(shared).contains(&acceptor) {
@@ -132,6 +149,11 @@ impl Phase {
             // earlier votes first, so that it notices the loss before it replies to anything.
             out.extend(shared.high_water.reminder_for(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce: 0 })));
+        }
+        if shared.cluster.known_membership().is_some()
+            && shared.cluster.acceptors().contains(&acceptor)
+        {
+            shared.probes.on_new_acceptor(now);
         }
         match self {
             Self::Forming(_) => Formation::on_link_up(shared, LearnerId(node), out),

@@ -25,7 +25,8 @@ pub(crate) enum Transition {
     /// The pre-vote has found no leader. Begin phase 1.
     Prepare,
     /// The leader has resigned in favour of this proposer. Begin phase 1 without a pre-vote.
-    TakeOver,
+    /// `is_pinned` says whether an operator has chosen this proposer.
+    TakeOver { is_pinned: bool },
     /// A quorum has promised. Begin phase 2.
     Lead,
     /// The pre-vote or phase 1 has failed. Follow, and wait `extra_wait` longer than usual before
@@ -35,7 +36,7 @@ pub(crate) enum Transition {
     FollowLeader(Ballot),
     /// Stop leading, and follow.
     StepDown(StepDown),
-    /// Stop leading, and begin phase 1 with a new ballot at once. The queue is kept.
+    /// Stop leading, and try at once to lead again with a new ballot. The queue is kept.
     PrepareAgain(StepDown),
     /// This proposer has resigned as the leader. Shut down if that was requested, and otherwise
     /// follow the successor.
@@ -69,7 +70,8 @@ impl Phase {
                 }
                 *self = Self::Preparing(preparing);
             }
-            Transition::TakeOver => {
+            Transition::TakeOver { is_pinned } => {
+                shared.handover_policy.set_pinned(is_pinned);
                 self.start_phase1(shared, now, out);
                 if planted(Bug::HandOverWithoutPhase1) {
                     self.become_leader(shared, now, out);
@@ -98,7 +100,7 @@ impl Phase {
             }
             Transition::PrepareAgain(cause) => {
                 self.step_down_if_leading(shared, now, cause, out);
-                self.start_phase1(shared, now, out);
+                self.run_for_leader_again(shared, now, out);
             }
             Transition::Resigned => {
                 self.step_down_if_leading(shared, now, StepDown::Resigned, out);
@@ -116,6 +118,10 @@ impl Phase {
                 shared.refuse_queued(now, out);
                 self.shut_down(out);
             }
+        }
+        if matches!(self, Self::Following(_)) {
+            // An operator's choice of this proposer lasts only until another one may be elected.
+            shared.handover_policy.set_pinned(false);
         }
     }
 
@@ -143,6 +149,19 @@ impl Phase {
         } else {
             *self = Self::Following(Following::new(shared, now));
         }
+    }
+
+    /// Lets a leader that has just stepped down begin a pre-vote. It may have been replaced without
+    /// knowing it, for example while it was stalled, and phase 1 would depose its successor.
+    fn run_for_leader_again(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
+        if planted(Bug::PrepareWithoutPreVote) {
+            return self.start_phase1(shared, now, out);
+        }
+        if let Self::Leading(leading) = self {
+            // Otherwise the acceptors would take this proposer's own heartbeats for a live leader.
+            leading.resign_at_acceptors(shared, out);
+        }
+        *self = Self::PreVoting(PreVoting::start(shared, now, out));
     }
 
     fn start_phase1(&mut self, shared: &mut Shared, now: Instant, out: &mut Vec<Effect>) {
@@ -186,7 +205,7 @@ impl Phase {
         let Self::Forming(formation) = std::mem::replace(self, following) else {
             unreachable!("an epoch is adopted once, while forming")
         };
-        shared.set_epoch(membership, out);
+        shared.set_epoch(now, membership, out);
         // Acceptors may have reported their data directories before the epoch was known. Check
         // those reports against the epoch now.
         for identity in formation.identities() {
@@ -211,10 +230,13 @@ impl Phase {
         }
         let previous = shared.cluster.membership().clone();
         assert!(previous.id().number < next.id().number, "epochs only advance");
-        let was_leader = matches!(self, Self::Leading(_));
+        // If a higher ballot has ended the previous epoch, this leader was replaced before that.
+        let ended_by = next.epoch().succession.map(|succession| succession.ballot);
+        let was_leader =
+            self.as_leading().is_some_and(|leading| Some(leading.ballot()) >= ended_by);
         self.step_down_if_leading(shared, now, StepDown::NewEpoch, out);
         shared.clear_epoch_state();
-        shared.set_epoch(next, out);
+        shared.set_epoch(now, next, out);
         *self = Self::Following(Following::awaiting_election(shared, now));
         if !was_leader {
             return shared.refuse_queued(now, out);

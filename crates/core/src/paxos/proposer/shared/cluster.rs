@@ -80,6 +80,11 @@ impl Cluster {
         self.quorum().acceptors()
     }
 
+    /// Returns the acceptors of the current epoch to which a link is up.
+    pub(crate) fn connected_acceptors(&self) -> impl Iterator<Item = AcceptorId> {
+        self.acceptors().iter().copied().filter(|acceptor| self.is_connected(acceptor.node()))
+    }
+
     pub(super) fn set_membership(&mut self, membership: Membership) {
         self.membership = Some(membership);
     }

@@ -17,6 +17,8 @@ pub(crate) struct Leadership {
     highest_round: u64,
     /// The highest ballot of another leader, and the time of its last heartbeat.
     last_leader_heartbeat: Option<(Ballot, Instant)>,
+    /// The last ballot with which this proposer has led in this epoch.
+    own_last_ballot: Option<Ballot>,
     /// When the link to the leader broke. Cleared when a leader is heard or a pre-vote succeeds.
     leader_link_lost_at: Option<Instant>,
     /// When this proposer last stepped down as the leader, because an acceptor refused its ballot
@@ -44,9 +46,9 @@ impl Leadership {
         Ballot { round: self.highest_round, proposer: config.me, incarnation: config.incarnation }
     }
 
-    /// Called when this proposer stops leading with `ballot`. This does nothing unless the
-    /// simulator has enabled a deliberate bug.
+    /// Records that this proposer stops leading with `ballot`.
     pub(crate) fn on_stepped_down(&mut self, ballot: Ballot) {
+        self.own_last_ballot = Some(ballot);
         if planted(Bug::ReuseBallot) {
             self.highest_round = ballot.round.saturating_sub(1);
         }
@@ -56,6 +58,12 @@ impl Leadership {
     /// been silent.
     pub(crate) fn followed_ballot(&self) -> Option<Ballot> {
         self.last_leader_heartbeat.map(|(ballot, _)| ballot)
+    }
+
+    /// Returns whether the leader with `ballot` has been replaced, either by the leader that this
+    /// proposer follows or by this proposer itself.
+    pub(crate) fn is_replaced(&self, ballot: Ballot) -> bool {
+        Some(ballot) < self.followed_ballot().max(self.own_last_ballot)
     }
 
     /// Returns the ballot of the followed leader, if its last heartbeat arrived within `timeout`.
@@ -117,6 +125,7 @@ impl Leadership {
     /// Forgets the leaders of the epoch that has ended.
     pub(crate) const fn on_epoch(&mut self) {
         self.last_leader_heartbeat = None;
+        self.own_last_ballot = None;
         self.deposed_at = None;
     }
 

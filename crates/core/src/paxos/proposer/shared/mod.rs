@@ -5,29 +5,41 @@
 //! leads. So these facts outlive the phases. Each submodule keeps one kind of fact behind private
 //! fields, and [`Shared`] answers the queries that combine several. Nothing here knows the phase.
 
+mod candidates;
 mod cluster;
 mod distance;
 mod file;
+mod handover_policy;
 mod leadership;
 mod log;
+mod probes;
 mod queue;
 mod random;
+mod reply_times;
+mod report;
 mod space;
 mod stalls;
 mod stuck;
 mod submissions;
+mod successor;
 mod voters;
+mod write_time;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use self::candidates::Candidates;
 pub(crate) use self::cluster::Cluster;
 use self::distance::AcceptorDistances;
 use self::file::ConfigFile;
+use self::handover_policy::HandoverPolicy;
 use self::leadership::Leadership;
 use self::log::LogState;
+use self::probes::Probes;
 pub(crate) use self::queue::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use self::random::Random;
+pub(crate) use self::reply_times::{ReplyTimes, SAMPLE_INTERVAL};
+pub use self::report::ROUND_TRIPS_KEY;
 use self::space::DiskSpace;
 use self::stalls::Stalls;
 pub(crate) use self::stalls::stall_duration;
@@ -37,13 +49,15 @@ use self::stuck::StuckLearners;
 pub(crate) use self::stuck::{RECOVERED_SLOTS_SENT_MAX, STUCK_FOR_ELECTION_TIMEOUTS};
 pub(crate) use self::submissions::Admission;
 use self::submissions::Submissions;
+pub(crate) use self::successor::Successor;
 pub(crate) use self::voters::Voters;
+pub(crate) use self::write_time::is_clearly_faster;
 use super::members::ChangeHistory;
 use super::{Effect, ProposerConfig, ProposerSettings};
 use crate::paxos::edits::KnownFile;
 use crate::paxos::epochs::epoch_announcement;
 use crate::paxos::event::Event;
-use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor, ToProposer};
+use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
 use crate::paxos::reminders::HighWaterMarks;
 use crate::types::planted::{Bug, planted};
 use crate::types::{
@@ -78,8 +92,14 @@ pub(crate) struct Shared {
     pub(crate) high_water: HighWaterMarks,
     /// Which acceptors reply, and which of them cannot vote.
     pub(crate) voters: Voters,
-    /// The measured round trips to the acceptors.
+    /// Measures the round trips to the acceptors.
+    pub(crate) probes: Probes,
+    /// Which acceptors are far away.
     pub(crate) distance: AcceptorDistances,
+    /// How fast each proposer would be as the leader.
+    pub(crate) candidates: Candidates,
+    /// Whether this proposer may hand over by itself when it is a slow leader.
+    pub(crate) handover_policy: HandoverPolicy,
     /// The nodes that have reported a shortage of disk space.
     pub(crate) disk_space: DiskSpace,
     /// The highest known ballot, and the leader that this proposer follows.
@@ -121,7 +141,10 @@ impl Shared {
             cluster: Cluster::default(),
             high_water: HighWaterMarks::default(),
             voters: Voters::default(),
+            probes: Probes::default(),
             distance: AcceptorDistances::default(),
+            candidates: Candidates::default(),
+            handover_policy: HandoverPolicy::default(),
             disk_space: DiskSpace::default(),
             leadership: Leadership::default(),
             stalls: Stalls::default(),
@@ -148,10 +171,17 @@ impl Shared {
         self.cluster.on_link_down(node);
         self.voters.on_link_down(AcceptorId(node));
         self.stalls.on_link_down(node);
+        self.probes.on_link_down(node);
     }
 
     /// Makes `membership` the current epoch, and emits the effects that report the change.
-    pub(crate) fn set_epoch(&mut self, membership: Membership, out: &mut Vec<Effect>) {
+    pub(crate) fn set_epoch(
+        &mut self,
+        now: Instant,
+        membership: Membership,
+        out: &mut Vec<Effect>,
+    ) {
+        self.probes.on_new_acceptor(now);
         out.push(Effect::Event(Event::EpochKnown { epoch: membership.id() }));
         out.push(Effect::Epoch(membership.epoch().clone()));
         self.log.on_chosen_through(membership.epoch().seal());
@@ -184,20 +214,27 @@ impl Shared {
         self.cluster.is_on_voting_machine(self.config.me.node())
     }
 
-    /// Asks one reachable proposer to take over from `ballot` at once: `preferred` if possible,
-    /// and otherwise the proposer with the lowest id.
+    /// Returns the other proposers that are connected and may lead.
+    pub(crate) fn possible_successors(&self) -> impl Iterator<Item = ProposerId> {
+        let proposers = self.cluster.peers().proposers.iter().copied();
+        proposers.filter(|&id| id != self.config.me && self.cluster.can_take_over_leadership(id))
+    }
+
+    /// Asks one reachable proposer to take over from `ballot` at once: the `preferred` one if
+    /// possible, and otherwise the fastest.
     pub(crate) fn appoint_successor(
         &self,
-        preferred: Option<ProposerId>,
+        preferred: Option<Successor>,
         ballot: Ballot,
         out: &mut Vec<Effect>,
     ) {
-        let proposers = self.cluster.peers().proposers.iter().copied();
-        let mut candidates = preferred.into_iter().chain(proposers);
-        if let Some(successor) =
-            candidates.find(|&other| self.cluster.can_take_over_leadership(other))
-        {
-            out.push(Effect::Send(Outbound::Proposer(successor, ToProposer::Resign { ballot })));
+        let preferred = preferred.filter(|it| self.cluster.can_take_over_leadership(it.proposer));
+        let fastest = || {
+            let proposer = *self.candidates.sorted(self.possible_successors()).first()?;
+            Some(Successor { proposer, is_operators_choice: false })
+        };
+        if let Some(successor) = preferred.or_else(fastest) {
+            out.push(Effect::Send(successor.appointment(ballot)));
         }
     }
 

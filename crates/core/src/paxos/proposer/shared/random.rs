@@ -29,6 +29,11 @@ impl Random {
         self.last_nonce
     }
 
+    /// Returns a random number with which a leader asks the other proposers to measure again.
+    pub(crate) fn next_check_number(&mut self) -> u16 {
+        self.rng.random()
+    }
+
     /// Returns a random duration below `max`.
     pub(crate) fn jitter(&mut self, max: Duration) -> Duration {
         max.mul_f64(self.rng.random_range(0.0..1.0))

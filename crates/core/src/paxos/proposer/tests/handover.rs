@@ -103,3 +103,40 @@ fn a_leader_that_is_replaced_while_it_stops_stops_at_once() {
     assert!(effects.contains(&Effect::Left));
     assert_eq!(lab.advance(10 * TIMEOUT), []);
 }
+
+#[test]
+fn only_an_operators_appointment_pins_the_successor() {
+    for is_operators_choice in [false, true] {
+        let mut old = Lab::with(config(2));
+        old.step(Input::Peers(Peers { proposers: proposers(), ..Peers::default() }));
+        old.link_up(1);
+        for id in ACCEPTORS {
+            old.link_up(id);
+            old.receive(active_identity(id));
+        }
+        old.become_leader();
+        if is_operators_choice {
+            old.proposer.hand_over(at(old.now), proposer(1)).unwrap();
+        }
+        let appointment = old.step(Input::Leave).into_iter().find_map(|effect| match effect {
+            Effect::Send(Outbound::Proposer(_, resign @ ToProposer::Resign { .. })) => Some(resign),
+            _ => None,
+        });
+
+        let mut new = Lab::following();
+        new.receive(appointment.unwrap());
+        new.become_leader();
+        assert_eq!(new.proposer.is_pinned_leader(), is_operators_choice);
+    }
+}
+
+#[test]
+fn a_leader_is_pinned_from_the_operators_request_until_it_follows() {
+    let mut lab = Lab::leading();
+    lab.proposer.hand_over(at(lab.now), proposer(1)).unwrap();
+    assert!(lab.proposer.is_pinned_leader());
+
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(2 * CLOCK, 2) });
+    lab.become_leader();
+    assert!(!lab.proposer.is_pinned_leader());
+}

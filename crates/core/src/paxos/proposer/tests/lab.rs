@@ -136,23 +136,16 @@ impl Lab {
     /// Advances the clock until the proposer begins a pre-vote. Returns the nonce of that pre-vote.
     pub(super) fn await_pre_vote(&mut self) -> u64 {
         for _ in 0..20 * TIMEOUT {
-            let out = self.advance(1);
-            let nonce = out.iter().find_map(|effect| {
-                if let Effect::Send(Outbound::Witness(
-                    _,
-                    ToPreVoteResponder::IsLeaderAlive { nonce },
-                )) = effect
-                {
-                    Some(*nonce)
-                } else {
-                    None
-                }
-            });
-            if let Some(nonce) = nonce {
+            if let Some(nonce) = pre_vote_nonce(&self.advance(1)) {
                 return nonce;
             }
         }
         panic!("the proposer never begins a pre-vote");
+    }
+
+    /// Lets a quorum reply to the newest pre-vote that there is no leader.
+    pub(super) fn win_pre_vote(&mut self) -> Vec<Effect> {
+        self.report_no_leader(pre_vote_nonce(&self.seen).unwrap())
     }
 
     /// Lets a quorum reply to the pre-vote with `nonce` that there is no leader.
@@ -251,6 +244,18 @@ impl Lab {
         self.receive(ToProposer::Vote(self.vote(4, number)));
         self.receive(ToProposer::Vote(self.vote(5, number)))
     }
+}
+
+/// Returns the nonce of the last pre-vote in `effects`. Probes use the same request, but no event
+/// follows them.
+fn pre_vote_nonce(effects: &[Effect]) -> Option<u64> {
+    effects.windows(2).rev().find_map(|pair| match pair {
+        [
+            Effect::Send(Outbound::Witness(_, ToPreVoteResponder::IsLeaderAlive { nonce })),
+            Effect::Event(Event::Asks),
+        ] => Some(*nonce),
+        _ => None,
+    })
 }
 
 pub(super) fn config(id: u64) -> ProposerConfig {

@@ -14,7 +14,11 @@ fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
     let effects = lab.receive(nack_slot(4, former, 1, Refusal::Promised(by)));
     let cause = StepDown::Deposed(by);
     assert!(events(&effects).contains(&Event::SteppedDown { ballot: former, cause }));
-    assert!(lab.prepared_ballot().unwrap() > by);
+    assert_eq!(lab.ballot(), former, "phase 1 waits for the pre-vote");
+    // A heartbeat from before this proposer's leadership does not end the pre-vote.
+    lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 3) });
+    lab.win_pre_vote();
+    assert!(lab.ballot() > by);
     // The proposed commands may still be chosen. The queued command stays in the queue.
     let effects = returned_to_gateway(&effects);
     assert_eq!(effects.len(), WINDOW_SLOTS);
@@ -22,6 +26,17 @@ fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
         assert!(matches!(message, ToGateway::Abandoned { .. }), "{message:?}");
     }
     assert_eq!(lab.status().queued, 1);
+}
+
+#[test]
+fn a_leader_follows_if_a_higher_ballot_has_ended_its_epoch() {
+    let mut lab = Lab::leading();
+    let former = lab.ballot();
+    let mut next = successor(&epoch(), &ACCEPTORS, 9);
+    next.succession.as_mut().unwrap().ballot = ballot(2 * CLOCK, 2);
+    lab.receive(ToProposer::Epoch(Some(next.clone())));
+    assert_eq!(lab.proposer.epoch(), Some(next.id()));
+    assert_eq!(lab.ballot(), former, "no phase 1 begins");
 }
 
 #[test]

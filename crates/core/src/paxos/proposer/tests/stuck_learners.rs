@@ -11,7 +11,8 @@ fn a_slot_whose_votes_are_lost_is_decided_again() {
     lab.link_down(6);
     // No learner got the votes for slot 1, and an acceptor that voted for it has lost its
     // directory.
-    let effects = lab.receive(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(2) });
+    lab.receive(ToProposer::ResolveSlots { from_slot: slot(1), through: slot(2) });
+    let effects = lab.win_pre_vote();
     let ballot = lab.prepared_ballot().unwrap();
     assert!(events(&effects).contains(&Event::Prepares { ballot, from_slot: slot(1) }));
 }
@@ -53,6 +54,18 @@ fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
 }
 
 #[test]
+fn a_learner_that_can_fetch_the_slot_from_another_learner_causes_no_phase_1() {
+    let mut lab = Lab::leading();
+    lab.submit(1, &[write(1, 1, &["a"])]);
+    lab.choose(1);
+    let (learner, slot) = (learner(8), slot(1));
+    lab.receive(ToProposer::Delivered { learner, slot, format: None, quota: None, file: None });
+    lab.advance_with_acks(TIMEOUT);
+    lab.link_down(5);
+    assert!(!lab.steps_down_for_slot(1));
+}
+
+#[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
     let large = "x".repeat(window::WINDOW_BYTES_MAX / 2);
     let many = u64::try_from(RECOVERED_SLOTS_SENT_MAX).unwrap();
@@ -68,6 +81,7 @@ fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
         lab.become_leader();
         lab.link_down(6);
         lab.receive_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(found) });
+        lab.win_pre_vote();
         let ballot = lab.prepared_ballot().unwrap();
         let mut votes: Vec<_> = (1..=found).map(|it| (it, earlier_ballot(), value)).collect();
         lab.receive(promise_page(4, ballot, 1, &votes, None));
@@ -92,6 +106,7 @@ fn votes_for_different_values_under_one_ballot_choose_nothing() {
     lab.become_leader();
     lab.link_down(6);
     lab.receive_from(7, ToProposer::ResolveSlots { from_slot: slot(1), through: slot(1) });
+    lab.win_pre_vote();
     let ballot = lab.prepared_ballot().unwrap();
     lab.receive(promise_page(4, ballot, 1, &[(1, earlier_ballot(), "x")], None));
     let effects = lab.receive(promise_page(5, ballot, 1, &[(1, earlier_ballot(), "y")], None));
@@ -130,6 +145,7 @@ fn a_slot_to_decide_is_remembered_when_a_rival_interferes() {
     lab.become_leader();
     lab.link_down(6);
     lab.receive(ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) });
+    lab.win_pre_vote();
     let higher = Ballot { round: lab.ballot().round + 1, ..ballot(5, 2) };
     lab.receive(nack(4, lab.ballot(), Refusal::Promised(higher)));
     assert!(!lab.status().in_election);
@@ -166,11 +182,12 @@ fn an_earlier_slot_is_decided_by_a_new_phase_1_once_per_timeout() {
     let former = lab.ballot();
     // Learner 8 never got slot 12, and the acceptors' votes do not show what was chosen.
     let fill = ToProposer::ResolveSlots { from_slot: slot(12), through: slot(13) };
-    let effects = lab.receive(fill.clone());
+    let effects = [lab.receive(fill.clone()), lab.win_pre_vote()].concat();
     let cause = StepDown::Fill;
     let ballot = lab.prepared_ballot().unwrap();
     let prepares = Event::Prepares { ballot, from_slot: slot(12) };
-    assert_eq!(events(&effects), [Event::SteppedDown { ballot: former, cause }, prepares]);
+    let stepped_down = Event::SteppedDown { ballot: former, cause };
+    assert_eq!(events(&effects), [stepped_down, Event::Asks, prepares]);
     assert!(ballot > former);
     lab.receive(promise_page(
         4,

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::load::Work;
 use super::spares::{CHOSEN_SLOT_DELAY_FACTOR, SpareDelays};
 use super::{Leading, Transition};
 use crate::paxos::event::{Event, StepDown};
@@ -98,11 +99,17 @@ impl Leading {
         let counting =
             shared.cluster.vote_counting_learner().filter(|_| !shared.distance.is_quorum_far());
         let first_unchosen = self.pipeline.first_unchosen().min(slot);
+        let work = Work { commands: taken.submission_ids.len(), bytes: taken.write_bytes };
+        self.throughput.on_proposal(now, work);
         let proposal = self.pipeline.put_in_flight(now, slot, taken, counting);
         out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.bytes() }));
         let defers_spares = !spare_delay(shared).is_zero() && self.spares.has_spares(quorum);
+        let is_asked_at_once = |acceptor| !defers_spares || !self.spares.is_spare(acceptor);
+        if shared.probes.is_enabled() {
+            self.vote_times.on_proposal(now, slot, &shared.cluster, is_asked_at_once);
+        }
         for &acceptor in quorum.acceptors() {
-            if !defers_spares || !self.spares.is_spare(acceptor) {
+            if is_asked_at_once(acceptor) {
                 let accept = proposal.accept_request(ballot, slot, first_unchosen);
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, accept)));
             }
@@ -131,6 +138,7 @@ impl Leading {
             // earlier leadership of this proposer.
             return None;
         }
+        self.vote_times.on_vote(now, slot, vote.acceptor);
         let proposal = self.pipeline.count_vote(&vote)?;
         let quorum = shared.cluster.quorum();
         let votes = proposal.votes();
@@ -148,7 +156,7 @@ impl Leading {
             return None;
         }
         let sent_at = proposal.sent_at();
-        if shared.distance.is_measuring() && !self.pipeline.is_busy(0) {
+        if shared.probes.is_enabled() && !self.pipeline.is_busy(0) {
             shared.distance.record_slot_time(now.since(sent_at));
         }
         let delay = spare_delay(shared);
@@ -198,12 +206,12 @@ impl Leading {
             return None;
         }
         let is_responsive = |&acceptor: &AcceptorId| shared.is_responsive(now, acceptor, timeout);
-        if shared.stuck_learners.may_be_slow(now, learner, timeout)
-            && shared.cluster.acceptors().iter().all(is_responsive)
-        {
-            // The learner may just be slow. While all acceptors can vote, a quorum still has the
-            // slot, and the learner can fetch it. On a busy machine that takes a while, and phase 1
-            // would only add to the load.
+        let has_source = shared.cluster.acceptors().iter().all(is_responsive)
+            || self.pipeline.is_delivered(from_slot) && !planted(Bug::ElectForLateLearner);
+        if has_source && shared.stuck_learners.may_be_slow(now, learner, timeout) {
+            // The learner may just be slow, or its machine may have been away. It can fetch the
+            // slot from another learner, or from a quorum while all acceptors can vote. On a busy
+            // machine that takes a while, and phase 1 would only add to the load.
             return None;
         }
         shared.log.mark_unresolved_from(from_slot);

@@ -166,10 +166,10 @@ impl Leading {
         if next.table.of_node(shared.config.me.node()).is_none() {
             // The request removes the leader's own machine, so hand over to another leader to carry
             // it out.
-            let mut remaining = next.table.entries.iter().map(|entry| entry.machine.proposer());
-            if let Some(successor) =
-                remaining.find(|&other| cluster.can_take_over_leadership(other))
-            {
+            let remaining = shared
+                .possible_successors()
+                .filter(|other| next.table.of_node(other.node()).is_some());
+            if let Some(&successor) = shared.candidates.sorted(remaining).first() {
                 // Ignore a refusal of the handover. The next `poll_call` tries again.
                 self.hand_over(shared, now, successor).ok();
                 return Ok(None);

@@ -11,6 +11,8 @@
 //! - `accept` proposes batches and counts the votes.
 //! - `control` proposes the leader's own commands, such as a higher format version.
 //! - `format_poll` asks all nodes whether they allow that version.
+//! - `handover` decides whether a faster proposer should lead, with the help of `load` and
+//!   `vote_times`.
 //! - `reconfiguration` changes the members, and `calls` changes the table of machines.
 //!
 //! They work on four types: the `pipeline` of slots, the `spares` (the acceptors that get requests
@@ -23,10 +25,13 @@ mod calls;
 mod change;
 mod control;
 mod format_poll;
+mod handover;
 mod heartbeats;
+mod load;
 mod pipeline;
 mod reconfiguration;
 mod spares;
+mod vote_times;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,13 +43,16 @@ use self::change::MemberChange;
 use self::control::ControlCommands;
 use self::format_poll::FormatPolls;
 pub use self::format_poll::{FormatQuery, FormatReply};
+pub use self::handover::AutomaticHandover;
 use self::heartbeats::Heartbeats;
+use self::load::{Throughput, Work};
 pub(crate) use self::pipeline::Pipeline;
 use self::spares::SpareAcceptors;
+use self::vote_times::VoteTimes;
 use super::Transition;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToPreVoteResponder};
-use crate::paxos::proposer::shared::{SLOW_LEARNER_ELECTION_TIMEOUTS, Shared};
+use crate::paxos::proposer::shared::{SLOW_LEARNER_ELECTION_TIMEOUTS, Shared, Successor};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
@@ -124,7 +132,13 @@ pub(crate) struct Leading {
     /// order to resign.
     resign_by: Option<Instant>,
     /// The proposer that this leader was asked to hand over to.
-    successor: Option<ProposerId>,
+    successor: Option<Successor>,
+    /// How long each acceptor takes to vote.
+    vote_times: VoteTimes,
+    /// How much this leader has proposed in its busiest second.
+    throughput: Throughput,
+    /// Since when another proposer has seemed to be a clearly faster leader.
+    slower_since: Option<Instant>,
 }
 
 impl Leading {
@@ -166,6 +180,9 @@ impl Leading {
             member_change: None,
             resign_by: None,
             successor: None,
+            vote_times: VoteTimes::default(),
+            throughput: Throughput::default(),
+            slower_since: None,
         };
         // Propose something at once, to settle any earlier change of the members. A previous leader
         // may have proposed a change that no acceptor of this quorum has seen. Once a slot of this
@@ -195,6 +212,20 @@ impl Leading {
     /// Returns whether the load is high enough to keep the CPUs busy.
     pub(super) fn is_busy(&self, shared: &Shared) -> bool {
         self.pipeline.is_busy(shared.submissions.queue().len())
+    }
+
+    /// Returns the delay that the commands which are queued or in flight can explain.
+    pub(super) fn delay_by_load(&self, shared: &Shared) -> Duration {
+        if planted(Bug::BlameLeaderForLoad) {
+            return Duration::ZERO;
+        }
+        let commands = self.pipeline.commands_in_flight() + shared.submissions.queue().len();
+        self.throughput.time_for(Work { commands, bytes: self.pipeline.window().bytes() })
+    }
+
+    /// Returns the usual time from an accept request to the vote of each acceptor.
+    pub(super) fn vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
+        self.vote_times.medians(&shared.cluster)
     }
 
     pub(super) fn check_invariants(&self, shared: &Shared) {
@@ -363,7 +394,7 @@ impl Leading {
 
     /// Decides what to do after an acceptor has promised the `higher` ballot.
     ///
-    /// Normally the leader begins phase 1 again at once. But it assumes a rival if it is outbid
+    /// Normally the leader tries at once to lead again. But it assumes a rival if it is outbid
     /// twice within a timeout, right after its election, or after a long stall. It then becomes a
     /// follower for a random time, so that the two proposers do not keep replacing each other.
     fn on_higher_promise(&self, shared: &mut Shared, now: Instant, higher: Ballot) -> Transition {
@@ -434,7 +465,27 @@ impl Leading {
         }
         self.resign_by = Some(now + shared.config.settings.drain);
         self.member_change = None;
-        self.successor = Some(successor);
+        self.successor = Some(Successor { proposer: successor, is_operators_choice: false });
+        Ok(())
+    }
+
+    /// Like [`Self::hand_over`], at an operator's request. `successor` will not hand over by
+    /// itself, and may be this leader.
+    pub(crate) fn hand_over_for_operator(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        successor: ProposerId,
+    ) -> Result<(), HandOverRefusal> {
+        if successor == shared.config.me {
+            if self.is_resigning() {
+                return Err(HandOverRefusal::Busy);
+            }
+            shared.handover_policy.set_pinned(true);
+            return Ok(());
+        }
+        self.hand_over(shared, now, successor)?;
+        self.successor = Some(Successor { proposer: successor, is_operators_choice: true });
         Ok(())
     }
 
@@ -464,15 +515,17 @@ impl Leading {
             return None;
         }
         self.send_deferred_accepts_if_due(shared, now, out);
-        let ballot = self.ballot;
-        for &acceptor in shared.cluster.acceptors() {
-            out.push(Effect::Send(Outbound::Witness(
-                acceptor,
-                ToPreVoteResponder::Resign { ballot },
-            )));
-        }
-        shared.appoint_successor(self.successor, ballot, out);
+        self.resign_at_acceptors(shared, out);
+        shared.appoint_successor(self.successor, self.ballot, out);
         Some(Transition::Resigned)
+    }
+
+    /// Tells the acceptors' pre-vote responders that this leader's heartbeats no longer count.
+    pub(super) fn resign_at_acceptors(&self, shared: &Shared, out: &mut Vec<Effect>) {
+        for &acceptor in shared.cluster.acceptors() {
+            let resign = ToPreVoteResponder::Resign { ballot: self.ballot };
+            out.push(Effect::Send(Outbound::Witness(acceptor, resign)));
+        }
     }
 
     /// Reports the end of this leadership, and returns the commands in flight to their gateways.

@@ -161,8 +161,12 @@ impl Pipeline {
     /// Returns whether the load is high: many commands are in flight or `queued`, or many bytes are
     /// in flight.
     pub(super) fn is_busy(&self, queued: usize) -> bool {
-        let commands: usize = self.in_flight.values().map(|it| it.submission_ids.len()).sum();
-        commands + queued >= BUSY_COMMANDS_MIN || self.window.bytes() >= BUSY_BYTES_MIN
+        self.commands_in_flight() + queued >= BUSY_COMMANDS_MIN
+            || self.window.bytes() >= BUSY_BYTES_MIN
+    }
+
+    pub(super) fn commands_in_flight(&self) -> usize {
+        self.in_flight.values().map(|proposal| proposal.submission_ids.len()).sum()
     }
 
     /// Returns whether all slots of earlier leaders are chosen, and one slot of this leader too.
@@ -179,6 +183,11 @@ impl Pipeline {
     /// every slot that such a leader may have chosen.
     pub(super) fn are_earlier_slots_delivered(&self) -> bool {
         self.delivered_through.next() >= self.first_own_slot
+    }
+
+    /// Returns whether a learner has reported to this leader that it has delivered `slot`.
+    pub(super) fn is_delivered(&self, slot: Slot) -> bool {
+        slot <= self.delivered_through
     }
 
     /// Returns the commands that are in flight, or chosen but not known to be delivered.
