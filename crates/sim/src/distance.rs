@@ -8,8 +8,9 @@ use rand::RngExt as _;
 
 use crate::costs::{Layout, node};
 use crate::host::Host;
+use crate::network::Route;
 use crate::oracle::OperationId;
-use crate::report::{CLIENTS, LEARNERS, PROPOSERS};
+use crate::report::{ACCEPTORS, CLIENTS, LEARNERS, PROPOSERS};
 use crate::rng::SimRng;
 use crate::world::World;
 
@@ -101,6 +102,34 @@ pub(crate) fn reads_adapt_while_writes_flow() {
     world.at_random(leader);
     let [put, get] = world.at_random(leader);
     assert!(get < put * 5 / 4, "a get takes {get:?} beside puts of {put:?}");
+}
+
+/// The link to the near follower stalls half of the time, as it does if it loses packets. So the
+/// quorum still seems near, but many rounds need the far machine.
+pub(crate) fn reads_do_not_queue_behind_slow_rounds() {
+    let mut world = World::calm(Layout::ThreeMachines);
+    let leader = world.leading_machine().expect("the cluster works");
+    world.options.far_machine = Some(((leader + 2) % 3, REGIONS / 2));
+    world.adapt();
+    let learner = node(LEARNERS + leader);
+    let stalled = [Route { from: learner, to: node(ACCEPTORS + (leader + 1) % 3) }].into();
+    let mut gets = Vec::new();
+    for turn in 0..20 {
+        if turn % 2 == 0 {
+            world.network.block(&stalled);
+        } else {
+            let flights = world.network.unblock(world.now, &stalled, &world.options);
+            world.launch(flights);
+        }
+        for _ in 0..30 {
+            gets.push((world.read_now(learner), world.now));
+            world.run_for(Duration::from_millis(7));
+        }
+    }
+    world.run_for(10 * REGIONS);
+    let slowest =
+        gets.into_iter().map(|get| world.time_of(get).expect("each get is answered")).max();
+    assert!(slowest < Some(REGIONS * 5 / 4), "a get waits for two slow rounds: {slowest:?}");
 }
 
 pub(crate) fn a_round_trip_near_the_limit_changes_nothing() {

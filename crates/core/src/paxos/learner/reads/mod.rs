@@ -7,7 +7,7 @@
 //!
 //! A round is valid only for reads that arrived before it began, so reads that arrive during a
 //! round share the next one. Normally the next round begins when the current one ends. If the
-//! quorum is far away, rounds overlap.
+//! quorum is far away, or a round takes unusually long, rounds overlap.
 //!
 //! A learner that started with an empty directory makes one such read for itself. Until some read
 //! is ready, the learner has not caught up, and must not serve stale reads either.
@@ -42,14 +42,19 @@ const ASK_ALL_ACCEPTORS_EVERY_ROUNDS: u64 = 16;
 const ROUNDS_PER_ROUND_TRIP_MAX: u32 = 16;
 
 /// The maximum number of queries to the acceptors (rounds) that wait for replies at the same time.
-const CONCURRENT_ROUNDS_MAX: usize = 32;
+/// The first half may follow each other as the round-trip time allows. The second half is kept for
+/// rounds that take much longer than that.
+const CONCURRENT_ROUNDS_MAX: usize = 64;
 
-/// Limits how many slow queries to the acceptors (rounds) in a row are left out of the estimate of
-/// the round-trip time. A query that overlaps writes is normally left out, because it also waits
-/// for an acceptor's disk sync. Beyond this limit, its duration is recorded anyway.
-const IGNORED_SLOW_ROUNDS_MAX: u8 = 16;
-/// A query to the acceptors that takes at least this long counts as slow.
-const SLOW_ROUND_DURATION_MIN: Duration = FAR_ROUND_TRIP_MIN.saturating_mul(10);
+/// While a round takes unusually long, further rounds begin at least this far apart.
+const OVERDUE_ROUND_SPACING_MIN: Duration = Duration::from_millis(5);
+
+/// While a round takes unusually long, further rounds begin at intervals of its duration divided by
+/// this. So a limited number of rounds covers a long time, and adds little to the wait of a read.
+const OVERDUE_ROUND_SPACING_DIVISOR: u32 = 8;
+
+/// The round-trip time delays the repetition of a query by at most this long.
+const RESEND_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Identifies a waiting read. The caller chooses the number, which must be less than `u64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -103,8 +108,6 @@ pub(super) struct Reads {
     /// The shortest recent duration of a query to the acceptors, which shows whether the quorum is
     /// far away.
     shortest_round_time: RecentMinimum,
-    /// How many queries to the acceptors in a row have taken [`SLOW_ROUND_DURATION_MIN`] or longer.
-    slow_rounds_in_a_row: u8,
     /// The acceptors that formed the quorum for the last query, and when that quorum was complete.
     last_quorum: Option<(Tally, Instant)>,
     /// The reads for which a quorum of acceptors has replied, by the slot that must be delivered
@@ -122,7 +125,6 @@ impl Reads {
             awaiting_next_round: BTreeSet::new(),
             rounds: VecDeque::new(),
             shortest_round_time: RecentMinimum::default(),
-            slow_rounds_in_a_row: 0,
             last_quorum: None,
             awaiting_delivery: BTreeMap::new(),
             caught_up_at_slot: Some(Slot::ZERO),
@@ -257,7 +259,7 @@ impl Reads {
             .map(|(quorum, _)| quorum)
             .filter(|_| self.shortest_round_time.confirmed_min_or_zero() < FAR_ROUND_TRIP_MIN)
             .filter(|_| !self.nonce.is_multiple_of(ASK_ALL_ACCEPTORS_EVERY_ROUNDS));
-        let resend = context.settings().resend;
+        let resend = self.resend_interval(context);
         let round = ReadRound {
             nonce: self.nonce,
             read_tokens: std::mem::take(&mut self.awaiting_next_round),
@@ -286,10 +288,11 @@ impl Reads {
             // All callers have given up, so stop asking.
             self.rounds.clear();
         }
+        let resend = self.resend_interval(context);
         // Repeat only the newest query to the acceptors. Its replies also serve the reads of the
         // older queries.
         if let Some(round) = self.rounds.back_mut().filter(|round| now >= round.resend_at) {
-            round.resend_at = now + context.settings().resend;
+            round.resend_at = now + resend;
             let is_silent = |acceptor| !round.replied_acceptors.contains(acceptor);
             request_highest_votes(membership, round.nonce, is_silent, out);
         }
@@ -348,32 +351,32 @@ impl Reads {
     fn next_round_at(&self) -> Option<Instant> {
         self.awaiting_next_round.first()?;
         let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
+        if self.rounds.len() >= CONCURRENT_ROUNDS_MAX || planted(Bug::ReadInTurn) {
+            return None;
+        }
         let time = self.shortest_round_time.confirmed_min_or_zero();
-        let overlaps = time >= FAR_ROUND_TRIP_MIN
-            && self.rounds.len() < CONCURRENT_ROUNDS_MAX
-            && !planted(Bug::ReadInTurn);
-        overlaps.then(|| last.began_at + time / ROUNDS_PER_ROUND_TRIP_MAX)
+        if time >= FAR_ROUND_TRIP_MIN && self.rounds.len() < CONCURRENT_ROUNDS_MAX / 2 {
+            return Some(last.began_at + time / ROUNDS_PER_ROUND_TRIP_MAX);
+        }
+        // The running rounds may wait for a far acceptor, because a near one is down, has a slow
+        // disk or has lost a packet. A read must then not wait for two such rounds in a row.
+        let span = last.began_at.since(self.rounds.front()?.began_at);
+        let spacing = OVERDUE_ROUND_SPACING_MIN.max(span / OVERDUE_ROUND_SPACING_DIVISOR);
+        (!planted(Bug::StayNearBesideWrites)).then(|| last.began_at + spacing)
     }
 
-    /// Records how long a query to the acceptors `took`. A query that overlaps writes is normally
-    /// ignored: acceptors then reply only after their disk sync, which would make a near quorum
-    /// look far away. But if the queries stay slow, the time is recorded anyway, because the near
-    /// acceptor may be gone and the writes may never pause.
+    /// Returns how long to wait for the replies to a query before it is repeated.
+    fn resend_interval(&self, context: &Context) -> Duration {
+        let round_trip = self.shortest_round_time.confirmed_min_or_zero();
+        context.settings().resend + round_trip.min(RESEND_DELAY_MAX)
+    }
+
+    /// Records how long a query to the acceptors `took`. While the quorum counts as near, a query
+    /// that overlaps writes is ignored: acceptors then reply only after their disk sync, which
+    /// would make the quorum look far away.
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
-        self.slow_rounds_in_a_row = if took >= SLOW_ROUND_DURATION_MIN {
-            self.slow_rounds_in_a_row.saturating_add(1)
-        } else {
-            0
-        };
-        let stays_slow = self.slow_rounds_in_a_row > IGNORED_SLOW_ROUNDS_MAX
-            && !planted(Bug::StayNearBesideWrites);
-        if !overlaps_writes
-            || stays_slow
-            || self
-                .shortest_round_time
-                .provisional_min()
-                .is_none_or(|time| time >= FAR_ROUND_TRIP_MIN)
-        {
+        let shortest = self.shortest_round_time.provisional_min();
+        if !overlaps_writes || shortest.is_none_or(|time| time >= FAR_ROUND_TRIP_MIN) {
             self.shortest_round_time.add(took);
         }
     }

@@ -59,6 +59,19 @@ fn a_read_that_arrives_during_a_round_waits_for_the_next_and_shares_it() {
 }
 
 #[test]
+fn a_read_does_not_wait_for_the_end_of_an_overdue_round() {
+    let mut host = Host::formed();
+    let first = host.read(1);
+    host.step(Input::Read(ReadToken(2)));
+    assert_eq!(round_nonce(&host.advance(4)), None);
+    let second = round_nonce(&host.advance(1)).unwrap();
+    host.receive(highest_vote(4, first, 0));
+    assert_eq!(ready_reads(&host.receive(highest_vote(5, first, 0))), [1]);
+    host.receive(highest_vote(4, second, 0));
+    assert_eq!(ready_reads(&host.receive(highest_vote(5, second, 0))), [2]);
+}
+
+#[test]
 fn reads_that_arrive_together_share_one_round() {
     let mut host = Host::formed();
     host.learner.step(at(host.now), Input::Read(ReadToken(1)), &mut Vec::new());
