@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::Shared;
 use super::acceptor::{self, AcceptorHandle};
+use super::client::start_comparing_learners;
 use super::gateway::{self, GatewayHandle};
 use super::inbox::Inboxes;
 use super::learner::{self, LearnerHandle};
@@ -105,7 +106,9 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
         let (sender, inbox) = mpsc::channel(inputs_max);
         gateway::start(shared, inbox);
         inboxes.gateway = Some(sender.clone());
-        roles.gateway = Some(GatewayHandle(sender));
+        let gateway = GatewayHandle(sender);
+        start_comparing_learners(shared, &gateway);
+        roles.gateway = Some(gateway);
     }
     let local = OwnInboxes { proposer: inboxes.proposer.clone(), gateway: inboxes.gateway.clone() };
     if shared.own_inboxes.set(local).is_err() {

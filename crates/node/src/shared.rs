@@ -31,6 +31,7 @@ use super::metrics::Metrics;
 use super::names::KnownNames;
 use super::neighbours::Neighbours;
 use super::peers::Peers;
+use super::peers::learners::ReadTimes;
 use super::ring::Ring;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
@@ -38,9 +39,10 @@ use super::{Failure, gateway, proposer};
 /// A leader is no longer reported after this many election timeouts without a message from it.
 const ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES: u32 = 4;
 
-/// How long a read may still take on a node that cannot reach a leader. Such a read is not refused
-/// at once, because reads need no leader: they still work if only the proposers are down.
-const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a read may still take on a node that cannot reach a leader, in hedge delays. Such a
+/// read is not refused at once, because reads need no leader: they still work if only the proposers
+/// are down.
+const CUT_OFF_READ_HEDGE_DELAYS: u32 = 2;
 
 /// The state that all tasks of one node share.
 ///
@@ -107,6 +109,8 @@ pub struct Shared {
     /// The name of another cluster, if most acceptors of the configuration respond with that name.
     /// Only kept up to date until this node has joined.
     pub(super) other_cluster_name: Mutex<Option<String>>,
+    /// How long this node's reads take, and which learner serves them fastest.
+    pub(super) read_times: ReadTimes,
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
@@ -334,7 +338,8 @@ impl Shared {
         let too_long = async {
             loop {
                 self.until_cut_off().await;
-                tokio::time::sleep(CUT_OFF_READ_TIMEOUT).await;
+                let grace = self.read_times.hedge_delay(true) * CUT_OFF_READ_HEDGE_DELAYS;
+                tokio::time::sleep(grace).await;
                 if self.is_cut_off() {
                     return;
                 }

@@ -32,6 +32,7 @@ use super::metrics::Metrics;
 use super::names::KnownNames;
 use super::neighbours::Neighbours;
 use super::own_host::local_address_of_own_peer_port;
+use super::peers::learners::ReadTimes;
 use super::peers::relay::{self, Relay};
 use super::peers::{Directory, Peers};
 use super::proposer::{self};
@@ -162,6 +163,7 @@ impl PreparedNode {
             accepted_file: AtomicU64::new(0),
             controller_report: watch::Sender::new(None),
             other_cluster_name: Mutex::default(),
+            read_times: ReadTimes::default(),
             member_table,
             life,
             names: known_names,

@@ -18,7 +18,8 @@
 //! - `mishaps`: faults that destroy no byte, but mislead a machine.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
-//! - `reads`: ranges that are read while learners fail.
+//! - `reads`: ranges that are read while learners fail. `learner_choice`: which learner is asked.
+//! - `transit`: values that take long to cross a link, or are lost.
 //! - `restored`: what a cluster begins with, if it was restored from a backup.
 //! - `oracle`: the rules. `verdicts`: those for what learners say about a write. `formats`: that
 //!   for refusals because of the format version.
@@ -47,6 +48,7 @@ mod gossip;
 mod happening;
 mod host;
 mod kv;
+mod learner_choice;
 mod learner_host;
 pub mod linearizable;
 mod links;
@@ -77,6 +79,7 @@ pub mod story;
 pub mod straggler;
 pub mod takeover;
 mod trace;
+mod transit;
 mod verdicts;
 mod waste;
 mod workload;

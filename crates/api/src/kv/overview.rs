@@ -10,7 +10,6 @@ use paxosd_core::kv::{
 use paxosd_core::types::Revision;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
-use paxosd_node::client::UseHttp;
 use serde_json::{Value, json};
 
 use super::json::{change_json, check_read, entry_json, key_name_json, with_text_or_base64_field};
@@ -63,7 +62,7 @@ impl KvService {
         request: Request<Incoming>,
     ) -> HttpResult {
         overview.check_permission(scope, request.uri())?;
-        self.forward_to_learner(UseHttp::default(), request.uri()).await
+        self.forward_to_learner(request.uri()).await
     }
 }
 

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::{Request, Response, Uri};
+use hyper::{Request, Uri};
 use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
-use paxosd_core::types::Pass;
 use paxosd_http::access::Admission;
-use paxosd_http::{Body, Problem, Query};
-use paxosd_node::client::{CallError, UseHttp};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::{CallError, ShortRead, UseHttp};
 
 use super::KvService;
 use super::json::{
@@ -35,19 +34,46 @@ impl KvService {
         if query.flag("raw", false)? {
             return Box::pin(self.read_raw(caller, key, query, timeout)).await;
         }
-        let use_http = match self.read_over_link(permissions.pass(), key, query, timeout).await {
-            Ok(response) => return Ok(response),
-            Err(use_http) => use_http,
+        let uri = request.uri();
+        let (Ok(is_linearizable), Ok(range), false) =
+            (is_linearizable(query), single_key_range(key.clone(), query), key.is_empty())
+        else {
+            // A list of keys needs HTTP. So do invalid options, which the learner explains.
+            Box::pin(self.confirm_before_forwarding(caller, uri)).await?;
+            return self.forward_to_learner(uri).await;
         };
-        // The learner sees a forwarded read as this node's own, and cannot check the user's
-        // permissions. So make sure here that the caller has not been revoked.
-        if is_linearizable(query).unwrap_or(true) {
-            permissions.confirm().await?;
-            permissions
-                .check(|scope| check_scope_covers_uri(scope, request.uri()), |_| None)
-                .await?;
+        let lookup = Lookup::Range(range).with_pass(permissions.pass());
+        // A refusal is repeated over HTTP. There the learner explains the error, and another
+        // learner may have a revision that this one lacks.
+        let render = |body| {
+            let LookupContent::Range(found) = LookupResult::decode(body).ok()?.content else {
+                return None;
+            };
+            Some(single_key_response(&key, &found).unwrap_or_else(Problem::into_response))
+        };
+        let path = || async {
+            self.confirm_before_forwarding(caller, uri).await?;
+            Ok(forwarding_path(uri).to_owned())
+        };
+        let short = ShortRead::Keys { lookup: &lookup, is_linearizable };
+        let (learner, response) =
+            self.learners.read_short_or_forward(short, timeout, render, path).await?;
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
+    }
+
+    /// Makes sure that `caller` has not been revoked, if the read of `uri` is linearizable. The
+    /// learner sees a forwarded read as this node's own, and cannot check the user's permissions.
+    async fn confirm_before_forwarding(
+        &self,
+        caller: &Admission,
+        uri: &Uri,
+    ) -> Result<(), CallError> {
+        if !is_linearizable(Query::of(uri)).unwrap_or(true) {
+            return Ok(());
         }
-        self.forward_to_learner(use_http, request.uri()).await
+        let mut permissions = self.kv.permissions(caller);
+        permissions.confirm().await?;
+        permissions.check(|scope| check_scope_covers_uri(scope, uri), |_| None).await
     }
 
     /// Reads one key for `?raw`. The request is not forwarded, because an older learner would
@@ -69,45 +95,17 @@ impl KvService {
 
     /// Forwards a `GET` of `uri` to a learner. The learner sees this node's permissions, so the
     /// caller's must have been checked before.
-    pub(super) async fn forward_to_learner(&self, use_http: UseHttp, uri: &Uri) -> HttpResult {
+    pub(super) async fn forward_to_learner(&self, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let path = uri.path_and_query().map_or("/keys", |path| path.as_str());
+        let path = forwarding_path(uri);
         let is_linearizable = is_linearizable(query).unwrap_or(false);
-        let forwarded = self.learners.forward(use_http, path, is_linearizable, timeout);
+        let forwarded = self.learners.forward(UseHttp::default(), path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
+}
 
-    /// Reads one key over the persistent node-to-node connection (link) to a learner. Returns
-    /// `UseHttp` if the read must be forwarded over HTTP instead.
-    ///
-    /// HTTP is needed for a list of keys, for invalid options, and if the learner refuses the read.
-    /// Over HTTP, the learner explains the error, and another learner may have a revision that this
-    /// one lacks.
-    async fn read_over_link(
-        &self,
-        pass: Option<Pass>,
-        key: Bytes,
-        query: Query<'_>,
-        timeout: Duration,
-    ) -> Result<Response<Body>, UseHttp> {
-        let (Ok(linearizable), Ok(range), false) =
-            (is_linearizable(query), single_key_range(key.clone(), query), key.is_empty())
-        else {
-            return Err(UseHttp::default());
-        };
-        let lookup = Lookup::Range(range).with_pass(pass);
-        let (learner, found) = self
-            .learners
-            .look_up_over_link(&lookup, lookup.to_bytes(), linearizable, timeout)
-            .await?;
-        let Ok(LookupResult { content: LookupContent::Range(found), .. }) =
-            LookupResult::decode(found)
-        else {
-            return Err(UseHttp::default());
-        };
-        let response = single_key_response(&key, &found).unwrap_or_else(Problem::into_response);
-        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
-    }
+fn forwarding_path(uri: &Uri) -> &str {
+    uri.path_and_query().map_or("/keys", |path| path.as_str())
 }

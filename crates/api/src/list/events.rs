@@ -6,6 +6,7 @@
 //! and the last value that it passed, and a cursor from another history is verified before it is
 //! used.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use hyper::header::ACCEPT;
 use paxosd_config::Config;
 use paxosd_core::kv::{KeyRange, Scope};
 use paxosd_core::paxos::message::Reading;
-use paxosd_core::reads::{Bookmark, HEDGE};
+use paxosd_core::reads::Bookmark;
 use paxosd_core::types::Index;
 use paxosd_http::access::out_of_scope;
 use paxosd_http::{Problem, Query};
@@ -107,14 +108,34 @@ impl EventsRequest {
 impl ListService {
     /// Handles `GET /events` on a client node, which reads named values (events) from the list of
     /// values. The learner in this process serves the request if it is ready. Otherwise the request
-    /// is forwarded to another learner.
+    /// is also forwarded to the other learners, and the first learner that is ready serves it.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let params = EventsRequest::of(&self.settings.config(), scope, request)?;
-        if let Some((name, local)) = self.local_learner_service()
-            && let Ok(response) = local.serve_events(&params, params.timeout.min(HEDGE)).await
-        {
-            return Ok(with_served_by_header(name, response));
+        let mut forwarded = pin!(self.forward_events(&params, request));
+        if let Some((name, local)) = self.local_learner_service() {
+            let hedge = async {
+                sleep(self.learners.hedge_delay(params.is_linearizable).min(params.timeout)).await;
+                forwarded.as_mut().await
+            };
+            let start = tokio::select! {
+                biased;
+                start = local.start_of_response(&params) => start,
+                response = hedge => return response,
+            };
+            if let Ok(start) = start
+                && let Ok(response) = local.serve_events(&params, start).await
+            {
+                return Ok(with_served_by_header(name, response));
+            }
         }
+        forwarded.await
+    }
+
+    async fn forward_events(
+        &self,
+        params: &EventsRequest,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
         let path = params.forwarding_path(Query::of(request.uri()));
         if params.is_stream {
             return self.forward_stream(&path, params.timeout).await;
@@ -131,39 +152,33 @@ impl ValuesService {
     /// Handles `GET /events` on a learner.
     pub(crate) async fn events(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let params = EventsRequest::of(&self.settings.config(), scope, request)?;
-        self.serve_events(&params, params.timeout).await
+        self.serve_events(&params, self.start_of_response(&params).await?).await
     }
 
-    /// Responds with a page or a stream. Fails if this learner cannot catch up with all confirmed
-    /// values within `catch_up_timeout`.
-    async fn serve_events(&self, params: &EventsRequest, catch_up_timeout: Duration) -> HttpResult {
-        if !params.is_stream {
-            return self
-                .respond_with_event_page(
-                    params,
-                    self.start_position(params, catch_up_timeout).await?,
-                )
-                .await;
+    /// Waits until this learner can serve the request, and returns where the response starts.
+    /// Returns `None` for a stream that starts with the next new value.
+    async fn start_of_response(&self, params: &EventsRequest) -> Result<Option<Bookmark>, Problem> {
+        if params.is_stream && params.from.is_none() && params.cursor.is_none() {
+            return Ok(None);
         }
-        let has_start = params.from.is_some() || params.cursor.is_some();
-        let from = if has_start {
-            Some(self.start_position(params, catch_up_timeout).await?.next)
-        } else {
-            None
-        };
+        self.start_position(params).await.map(Some)
+    }
+
+    /// Responds with a page or a stream that begins at `start`.
+    async fn serve_events(&self, params: &EventsRequest, start: Option<Bookmark>) -> HttpResult {
+        if let Some(start) = start.filter(|_| !params.is_stream) {
+            return self.respond_with_event_page(params, start).await;
+        }
+        let from = start.map(|start| start.next);
         self.open_value_stream(from, Some(params.selection.clone())).await
     }
 
     /// Returns the position in the list of values at which the reader starts. A restore from a
     /// backup can leave a gap in the indices, and a position in that gap is moved past it. Fails if
     /// the reader has seen values that the restore lost.
-    async fn start_position(
-        &self,
-        params: &EventsRequest,
-        catch_up_timeout: Duration,
-    ) -> Result<Bookmark, Problem> {
+    async fn start_position(&self, params: &EventsRequest) -> Result<Bookmark, Problem> {
         let newest = Reading { linearizable: params.is_linearizable, ..stale_reading(None) };
-        let end = self.learner.plan(newest, catch_up_timeout).await?.delivered.next();
+        let end = self.learner.plan(newest, params.timeout).await?.delivered.next();
         let history = self.learner.history().ok_or(CallError::NotCaughtUp)?;
         let oldest = *self.learner.serving()?.oldest.borrow();
         let next = params.from.or(params.cursor.map(|it| it.next)).unwrap_or(oldest);

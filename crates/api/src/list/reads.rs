@@ -1,12 +1,14 @@
 //! Serves `GET /read` on a client node, which forwards the read of values to an available learner.
 
+use std::future::ready;
+
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::types::Index;
 use paxosd_http::Query;
 use paxosd_http::body::json_bytes;
-use paxosd_node::client::UseHttp;
+use paxosd_node::client::{ShortRead, UseHttp};
 
 use super::ListService;
 use crate::request::{is_linearizable, timeout_of};
@@ -22,29 +24,26 @@ impl ListService {
     pub(crate) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let mut use_http = UseHttp::default();
+        let path = || {
+            let query = request.uri().query();
+            query.map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"))
+        };
         // While authentication is enabled, a learner serves reads only over HTTP, so do not try the
         // node-to-node connection.
-        if let Some(reading) = parse_read_if_short(query)
+        let (learner, response) = if let Some(reading) = parse_read_if_short(query)
             && !self.list.are_users_enabled()
         {
-            match self.learners.read_over_link(reading, timeout).await {
-                Ok((learner, body)) => {
-                    return Ok(with_served_by_header(
-                        self.settings.name_of(learner.node()),
-                        json_bytes(StatusCode::OK, body),
-                    ));
-                }
-                Err(error) => use_http = error,
-            }
-        }
-        let path = request
-            .uri()
-            .query()
-            .map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"));
-        let is_linearizable = is_linearizable(query).unwrap_or(false);
-        let forwarded = self.learners.forward(use_http, &path, is_linearizable, timeout);
-        let (learner, response) = Box::pin(forwarded).await?;
+            let short = ShortRead::Values(reading);
+            let render = |body| Some(json_bytes(StatusCode::OK, body));
+            self.learners
+                .read_short_or_forward(short, timeout, render, || ready(Ok(path())))
+                .await?
+        } else {
+            let is_linearizable = is_linearizable(query).unwrap_or(false);
+            let path = path();
+            Box::pin(self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout))
+                .await?
+        };
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }

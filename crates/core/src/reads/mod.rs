@@ -6,10 +6,11 @@
 //!
 //! A [`Search`] finds a learner that responds. A [`Cursor`] tracks a long response, and resumes it
 //! at another learner. Each read has its own search and cursor, so reads never wait for each other.
+//! A [`Ranking`] measures which learner is the fastest, and how long a read normally takes.
 //!
-//! 1. The cheapest route comes first: the link to the nearest learner, then the learner in this
+//! 1. The cheapest route comes first: the link to the fastest learner, then the learner in this
 //!    process, then HTTP to one learner after another.
-//! 2. HTTP attempts are hedged: a slow attempt keeps running while the next learner is asked.
+//! 2. Attempts are hedged: a slow attempt keeps running while the next learner is asked.
 //! 3. A response below the read's minimum revision, its *floor*, is discarded, and the learners are
 //!    asked again. Only a node that is cut off from the leader accepts such a response, because its
 //!    learners may never advance.
@@ -19,11 +20,14 @@
 
 mod bookmark;
 mod cursor;
+mod ranking;
 mod search;
 
 #[doc(hidden)]
 pub use self::bookmark::Bookmark;
 pub use self::cursor::{Aborted, Cursor, Need};
+#[doc(hidden)]
+pub use self::ranking::{Ranking, Timing};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
 };

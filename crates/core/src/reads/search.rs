@@ -5,15 +5,17 @@ use std::time::Duration;
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, NodeId, Revision};
 
-/// How long a learner may take before the next learner is asked.
+/// How long a learner may take before the next learner is also asked, unless reads were measured
+/// to take longer.
 pub const HEDGE: Duration = Duration::from_millis(250);
 
 /// The pause between two probes, the empty reads that test whether a quorum is reachable. A read
 /// whose timeout is not longer than this makes no probes.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A test read (probe) that takes longer than this counts as having found no quorum.
-const QUORUM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A test read (probe) that takes longer than this many hedge delays counts as having found no
+/// quorum.
+const QUORUM_PROBE_HEDGE_DELAYS: u32 = 2;
 
 /// The pauses before a lagging learner is asked again, in milliseconds. A learner usually lags by
 /// less than a millisecond.
@@ -106,6 +108,17 @@ impl Candidate {
     pub const fn id(self) -> LearnerId {
         self.id
     }
+
+    /// Whether this node's link to the learner is up.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_link_up(self) -> bool {
+        self.is_link_up
+    }
+
+    pub(super) const fn is_local(self) -> bool {
+        self.is_local
+    }
 }
 
 /// Sorts `learners` into the order in which the node `me` asks them: reachable learners first, and
@@ -149,7 +162,8 @@ pub enum Reply {
 /// The next action that the caller of `Search::step` must perform to get a read served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Send this request to a learner. Only HTTP requests run concurrently.
+    /// Send this request to a learner. Earlier requests keep running. At most one request that does
+    /// not use HTTP runs at a time.
     Ask(Attempt),
     /// Begin a *probe*: an empty linearizable read that tests whether a quorum is reachable. It
     /// replaces any previous probe. A missing leader or a slow read does not prove that the quorum
@@ -176,6 +190,16 @@ enum Probe {
     FailsAt(Instant),
 }
 
+/// A running attempt over a link or within this process.
+#[derive(Debug, Clone, Copy)]
+struct DirectAttempt {
+    learner: LearnerId,
+    /// From this time on, the learner counts as slow, and other learners are asked too.
+    overdue_at: Instant,
+    /// When the search stops waiting for the attempt, so that the host needs no timer for it.
+    expires_at: Instant,
+}
+
 /// The search for a learner that serves one read.
 ///
 /// The I/O layer calls [`Search::step`] in a loop, and carries out each [`Step`]. It reports each
@@ -196,6 +220,9 @@ pub struct Search {
     remaining_routes: &'static [Route],
     /// When the next attempt may begin. `None` while the search must wait for a running attempt.
     next_attempt_at: Option<Instant>,
+    /// How long an attempt may take before the next one begins beside it.
+    hedge_delay: Duration,
+    direct_attempt: Option<DirectAttempt>,
     /// An attempt to repeat before any other, because its learner was lagging.
     attempt_to_retry: Option<Attempt>,
     /// How many responses were below the read's minimum revision.
@@ -214,10 +241,27 @@ impl Search {
             began_at: now,
             remaining_routes: read.routes,
             next_attempt_at: Some(now),
+            hedge_delay: HEDGE,
+            direct_attempt: None,
             attempt_to_retry: None,
             lagging_responses: 0,
             quorum_probe: Probe::NotBefore(now),
         }
+    }
+
+    /// Sets how long an attempt may take before the next one begins beside it. The default is
+    /// [`HEDGE`].
+    #[doc(hidden)]
+    pub const fn set_hedge_delay(&mut self, delay: Duration) {
+        self.hedge_delay = delay;
+    }
+
+    /// Returns until when the host may wait for the running attempt over a link or within this
+    /// process, without calling [`Search::step`]. Returns `None` if no such attempt runs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn direct_attempt_overdue_at(&self) -> Option<Instant> {
+        self.direct_attempt.map(|attempt| attempt.overdue_at)
     }
 
     /// The learner that was slow or has failed, if any.
@@ -229,6 +273,7 @@ impl Search {
     /// Returns the next action to perform. `is_cut_off` says whether this node has lost contact
     /// with the leader. Call this again after carrying out each step.
     pub fn step(&mut self, now: Instant, is_cut_off: bool) -> Step {
+        self.check_direct_attempt(now);
         // A node that is cut off from the leader may reach only learners that no longer advance. So
         // start again without the read's minimum revision (`floor`).
         if is_cut_off && self.read.floor > Revision::ZERO && self.next_attempt_at.is_some() {
@@ -237,9 +282,7 @@ impl Search {
         }
         if self.next_attempt_at.is_some_and(|at| at <= now) {
             if let Some(attempt) = self.attempt_to_retry.take().or_else(|| self.next_attempt()) {
-                self.set_http_state(attempt, HttpState::InFlight);
-                self.next_attempt_at = (attempt.route == Route::Http).then_some(now + HEDGE);
-                return Step::Ask(attempt);
+                return Step::Ask(self.begin_attempt(now, attempt));
             }
             // Every route and learner has been tried. Start over if a lagging learner may still
             // catch up, or else wait for the attempts in flight.
@@ -248,7 +291,8 @@ impl Search {
                     return Step::Lagging;
                 }
                 self.begin_round(now + PAUSE_BEFORE_ASKING_ALL_AGAIN);
-            } else if self.learners.iter().any(|learner| learner.http_state == HttpState::InFlight)
+            } else if self.direct_attempt.is_some()
+                || self.learners.iter().any(|learner| learner.http_state == HttpState::InFlight)
             {
                 self.next_attempt_at = None;
             } else {
@@ -262,6 +306,7 @@ impl Search {
     #[must_use]
     pub fn on_reply(&mut self, now: Instant, attempt: Attempt, reply: Reply) -> bool {
         self.set_http_state(attempt, HttpState::Finished);
+        self.direct_attempt.take_if(|_| attempt.route != Route::Http);
         self.next_attempt_at = Some(now);
         let takes_any = attempt.route == Route::Http && planted(Bug::StaleHedge);
         match reply {
@@ -287,20 +332,56 @@ impl Search {
             if lacks_quorum { Probe::FailsAt(now) } else { Probe::NotBefore(now + PROBE_INTERVAL) };
     }
 
+    /// Records that `attempt` begins, and schedules the next one.
+    fn begin_attempt(&mut self, now: Instant, mut attempt: Attempt) -> Attempt {
+        // Leave the next attempt half of a short timeout.
+        let half_timeout = self.read.timeout / 2;
+        if attempt.route == Route::Http {
+            self.set_http_state(attempt, HttpState::InFlight);
+            self.next_attempt_at = Some(now + self.hedge_delay.min(half_timeout.max(HEDGE)));
+            return attempt;
+        }
+        let delay = self.hedge_delay.min(half_timeout);
+        if planted(Bug::CancelFirstAttempt) {
+            attempt.timeout = delay;
+        }
+        let overdue_at = now + delay;
+        let expires_at = now + attempt.timeout;
+        self.direct_attempt =
+            Some(DirectAttempt { learner: attempt.learner, overdue_at, expires_at });
+        self.next_attempt_at = Some(overdue_at);
+        attempt
+    }
+
+    /// Marks the learner of an overdue direct attempt as slow, and gives up an expired attempt.
+    fn check_direct_attempt(&mut self, now: Instant) {
+        let Some(attempt) = self.direct_attempt.filter(|it| it.overdue_at <= now) else { return };
+        self.read.slow = self.read.slow.or(Some(attempt.learner));
+        if attempt.expires_at <= now {
+            self.direct_attempt = None;
+            self.next_attempt_at = Some(now);
+        }
+    }
+
     /// Returns the step to take while no attempt can begin. If the node is cut off from the leader,
-    /// a linearizable read meanwhile tests whether a quorum is reachable.
+    /// a linearizable read that is overdue meanwhile tests whether a quorum is reachable.
     fn wait_or_probe_quorum(&mut self, now: Instant, is_cut_off: bool) -> Step {
-        let may_probe = self.read.is_linearizable && self.read.timeout > PROBE_INTERVAL;
+        let expires_at = self.direct_attempt.map(|attempt| attempt.expires_at);
+        let wake_at = self.next_attempt_at.into_iter().chain(expires_at).min();
+        let may_probe = self.read.is_linearizable
+            && self.read.timeout > PROBE_INTERVAL
+            && self.direct_attempt.is_none_or(|attempt| attempt.overdue_at <= now);
         if !is_cut_off || !may_probe || planted(Bug::ReadWhileCutOff) {
             self.quorum_probe = Probe::NotBefore(now);
-            return Step::Wait(self.next_attempt_at);
+            return Step::Wait(wake_at);
         }
         match self.quorum_probe {
             Probe::NotBefore(at) | Probe::FailsAt(at) if now < at => {
-                Step::Wait(Some(self.next_attempt_at.map_or(at, |next| next.min(at))))
+                Step::Wait(Some(wake_at.map_or(at, |next| next.min(at))))
             }
             Probe::NotBefore(_) => {
-                self.quorum_probe = Probe::FailsAt(now + QUORUM_PROBE_TIMEOUT);
+                let timeout = self.hedge_delay * QUORUM_PROBE_HEDGE_DELAYS;
+                self.quorum_probe = Probe::FailsAt(now + timeout);
                 Step::Probe
             }
             Probe::FailsAt(_) => Step::CutOff,
@@ -324,15 +405,11 @@ impl Search {
             let has_route = |learner: &Candidate| {
                 if route == Route::Link { learner.is_link_up } else { learner.is_local }
             };
-            if let Some(next) =
-                untried.find(|learner| has_route(learner) && Some(learner.id) != slow)
+            if self.direct_attempt.is_none()
+                && let Some(next) =
+                    untried.find(|learner| has_route(learner) && Some(learner.id) != slow)
             {
-                return Some(Attempt {
-                    learner: next.id,
-                    route,
-                    timeout: HEDGE.min(timeout / 2),
-                    floor,
-                });
+                return Some(Attempt { learner: next.id, route, timeout, floor });
             }
         }
     }
@@ -359,5 +436,56 @@ impl Search {
         {
             learner.http_state = http_state;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    #[test]
+    fn a_slow_attempt_keeps_running_beside_the_second() {
+        let mut search = search_over(&[Route::Link, Route::Local, Route::Http]);
+        let Step::Ask(first) = search.step(at(0), false) else { panic!("no attempt") };
+        assert_eq!((first.route, first.timeout), (Route::Link, TIMEOUT));
+        assert_eq!(search.step(at(0), false), Step::Wait(Some(at(600))));
+        let Step::Ask(second) = search.step(at(600), false) else { panic!("no attempt") };
+        assert_eq!(second.route, Route::Http);
+        assert_ne!(second.learner, first.learner);
+        assert!(search.on_reply(at(700), first, Reply::Served(None)));
+    }
+
+    #[test]
+    fn a_direct_attempt_is_awaited_until_the_timeout() {
+        let mut search = search_over(&[Route::Link]);
+        let Step::Ask(first) = search.step(at(0), false) else { panic!("no attempt") };
+        assert_eq!(search.step(at(600), false), Step::Wait(Some(at(5000))));
+        assert_eq!(search.step(at(5000), false), Step::Unanswered);
+        assert_eq!(search.slow(), Some(first.learner));
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_probes_only_for_an_overdue_read() {
+        let mut search = search_over(&[Route::Link]);
+        search.step(at(0), true);
+        assert_eq!(search.step(at(0), true), Step::Wait(Some(at(600))));
+        assert_eq!(search.step(at(600), true), Step::Probe);
+        assert_eq!(search.step(at(600), true), Step::Wait(Some(at(1800))));
+        assert_eq!(search.step(at(1800), true), Step::CutOff);
+    }
+
+    /// A search among a local learner and another one, with a hedge delay of 600 ms.
+    fn search_over(routes: &'static [Route]) -> Search {
+        let learner = |id| Candidate::new(LearnerId(NodeId::new(id).unwrap()), true, id == 1);
+        let read = Read::new(routes, true, TIMEOUT);
+        let mut search = Search::new(at(0), read, vec![learner(1), learner(2)]);
+        search.set_hedge_delay(Duration::from_millis(600));
+        search
+    }
+
+    fn at(ms: u64) -> Instant {
+        Instant::default() + Duration::from_millis(ms)
     }
 }

@@ -762,7 +762,7 @@ bugs! {
     /// A cluster that was restored only as a rehearsal (a drill) may write into the backup archive
     /// of the real cluster.
     ArchiveTheDrill,
-    /// A learner fetches a value that it already has, while the votes for it are still in transit.
+    /// A learner fetches a value that it already has or is receiving, before its slot is chosen.
     FetchOwnValue,
     /// A proposer stops waiting for replies that need a long round trip.
     ElectOnlyNearby,
@@ -798,6 +798,22 @@ bugs! {
     /// During a steady flow of writes, a learner does not notice that the round trips to its quorum
     /// have become long.
     StayNearBesideWrites,
+    /// A client node asks the learners in the order of their ids, although another one is faster.
+    AskLearnerById,
+    /// A client node turns to another learner as soon as that one has been faster once.
+    ChangeLearnerAtOnce,
+    /// A client node keeps changing its learner, because its own reads slow the one that it asks.
+    FleeOwnLoad,
+    /// The second attempt of a read cancels the first.
+    CancelFirstAttempt,
+    /// The second attempt of a read begins after a fixed time, however long reads normally take.
+    HedgeAfterFixedTime,
+    /// Watches stay with a learner that is clearly slower than another.
+    WatchAtSlowLearner,
+    /// Watches move to a faster learner in the middle of a large revision, which ends their stream.
+    MoveWatchesMidRevision,
+    /// A learner waits for a lost value for as long as it hears the leader.
+    AwaitLostValue,
     /// A proposer whose election timed out on a hanging disk begins the next election before other
     /// proposers get a chance.
     HoldElectionAgain,

@@ -16,7 +16,8 @@ use tokio::time::timeout;
 use super::learners::{EXTRA_TIME_FOR_ERROR_RESPONSE, post_request};
 use super::messages::STREAM_DURATION_MAX;
 use super::search::{
-    AttemptError, AttemptResult, SearchFailure, accept_if_final, address_of, search_learners,
+    AttemptError, AttemptResult, LocalReadiness, SearchFailure, accept_if_final, address_of,
+    search_learners, search_local_and_other_learners,
 };
 use super::sizes::check_lookup_size;
 use super::{CallError, Feed, LearnerClient, Permissions, confirm_users_patiently};
@@ -218,19 +219,27 @@ impl KvClient {
     ) -> Result<LookupResult, CallError> {
         let body = &lookup.to_bytes();
         check_lookup_size(&self.shared.config(), body)?;
+        let readiness = &LocalReadiness::default();
         // The futures of long lookups are boxed, so that they do not enlarge the future of every
         // short lookup.
         let ask = |attempt: Attempt| async move {
             match attempt.route {
                 Route::Link => self.look_up_via_link(attempt, lookup, body, read).await,
                 Route::Local => {
-                    Box::pin(self.look_up_at_local_learner(attempt, lookup.clone(), read)).await
+                    Box::pin(self.look_up_at_local_learner(
+                        attempt,
+                        lookup.clone(),
+                        read,
+                        readiness,
+                    ))
+                    .await
                 }
                 Route::Http => Box::pin(self.look_up_via_http(attempt, body, read)).await,
             }
         };
-        let found =
-            search_learners(&self.shared, read, ask).await.map_err(search_failure_to_error)??;
+        let found = search_local_and_other_learners(&self.shared, read, Some(readiness), ask)
+            .await
+            .map_err(search_failure_to_error)??;
         self.feed.record_returned_revision(found.revision);
         Ok(found)
     }
@@ -253,9 +262,11 @@ impl KvClient {
         attempt: Attempt,
         lookup: Lookup,
         read: Read,
+        readiness: &LocalReadiness,
     ) -> LookupAttemptResult<LookupResult> {
         let (learner, store) =
             self.learners.local_learner_and_store(attempt, read.is_linearizable).await?;
+        readiness.set();
         let revision = store.revision();
         let found = learner.read_blocking(read.timeout, move || store.look_up(&lookup)).await;
         Ok((found.and_then(refusal_as_error), Some(revision)))

@@ -9,13 +9,15 @@ use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_core::kv::{Lookup, Store};
 use paxosd_core::paxos::message::{Reading, Subject};
-use paxosd_core::reads::{Attempt, HEDGE, Read, Route};
+use paxosd_core::reads::{Attempt, Read, Route};
 use paxosd_core::types::{FormatVersion, LearnerId};
 use paxosd_http::{Body, Reply};
 use serde_json::Value;
 
 use super::messages::STREAM_DURATION_MAX;
-use super::search::{AttemptError, SearchFailure, accept_if_final, address_of, search_learners};
+use super::search::{
+    AttemptError, AttemptResult, SearchFailure, accept_if_final, address_of, search_learners,
+};
 use super::{CallError, LocalLearner};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle};
@@ -49,6 +51,24 @@ impl From<SearchFailure<()>> for UseHttp {
     }
 }
 
+/// A read whose response is probably short enough for the link to a learner.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub enum ShortRead<'a> {
+    /// A read of a few values of the list.
+    Values(Reading),
+    /// A lookup of keys.
+    Keys {
+        /// What to look up.
+        lookup: &'a Lookup,
+        /// Whether the result needs confirmation by a quorum.
+        is_linearizable: bool,
+    },
+}
+
+/// A learner's response to a forwarded read.
+type Forwarded = (LearnerId, Response<Body>);
+
 impl LearnerClient {
     /// A client that sends its short reads through `gateway`.
     #[must_use]
@@ -56,28 +76,74 @@ impl LearnerClient {
         Self { shared, gateway }
     }
 
-    /// Reads a few values over the link to the nearest learner.
+    /// Returns how long a read waits for a learner before it also asks the next one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hedge_delay(&self, is_linearizable: bool) -> Duration {
+        self.shared.read_times.hedge_delay(is_linearizable)
+    }
+
+    /// Sends `short` over the link to the fastest learner, and makes a response of the reply with
+    /// `render`. If that learner is slow, or either step fails, also forwards a `GET` as
+    /// [`forward`](Self::forward) does. `path` is called before each such request.
+    ///
+    /// # Errors
+    /// When `path` fails, no learner responds, or this node has lost contact with the leader.
+    #[doc(hidden)]
+    pub async fn read_short_or_forward<P: Future<Output = Result<String, CallError>>>(
+        &self,
+        short: ShortRead<'_>,
+        timeout: Duration,
+        render: impl Fn(Bytes) -> Option<Response<Body>>,
+        path: impl Fn() -> P,
+    ) -> Result<(LearnerId, Response<Body>), CallError> {
+        let (render, path) = (&render, &path);
+        let over_http = move |learner| async move {
+            let duration_max = timeout + EXTRA_TIME_FOR_ERROR_RESPONSE;
+            match path().await {
+                Ok(path) => {
+                    let (forwarded, _) = self.proxy_to(learner, &path, duration_max).await?;
+                    Ok((Ok(forwarded), None))
+                }
+                Err(error) => Ok((Err(error), None)),
+            }
+        };
+        let ask = move |attempt: Attempt| async move {
+            if attempt.route == Route::Http {
+                return Box::pin(over_http(attempt.learner)).await;
+            }
+            let body = match short {
+                ShortRead::Values(reading) => self.send_reading_over_link(attempt, reading).await?,
+                ShortRead::Keys { lookup, is_linearizable } => {
+                    let encoded = lookup.to_bytes();
+                    self.send_lookup_over_link(attempt, lookup, &encoded, is_linearizable).await?
+                }
+            };
+            let response = render(body).ok_or(AttemptError::<Forwarded>::Declined(None))?;
+            Ok((Ok((attempt.learner, response)), None))
+        };
+        let is_linearizable = match short {
+            ShortRead::Values(reading) => reading.linearizable,
+            ShortRead::Keys { is_linearizable, .. } => is_linearizable,
+        };
+        let read = Read::new(&[Route::Link, Route::Http], is_linearizable, timeout);
+        search_learners(&self.shared, read, ask).await.unwrap_or_else(last_refusal_or_error)
+    }
+
+    /// Reads a few values over the link to the fastest learner.
     ///
     /// # Errors
     /// When that learner does not reply soon, or serves this read only over HTTP.
     pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
         let ask = |attempt: Attempt| async move {
-            match self.send_read_over_link(attempt, Subject::Values(reading)).await {
-                // Without `from`, the read wants the newest values, which a learner keeps in
-                // memory. A learner that declines such a read cannot serve at all, so count that as
-                // a failure. Declining older values is normal, because the learner reads from disk
-                // only for HTTP requests.
-                Err(AttemptError::<()>::Declined(_)) if reading.from.is_none() => {
-                    Err(AttemptError::Failed)
-                }
-                body => Ok(((attempt.learner, body?), None)),
-            }
+            let body = self.send_reading_over_link::<()>(attempt, reading).await?;
+            Ok(((attempt.learner, body), None))
         };
-        let read = Read::new(&[Route::Link], reading.linearizable, timeout);
+        let read = self.read_only_over_link(reading.linearizable, timeout);
         Ok(search_learners(&self.shared, read, ask).await?)
     }
 
-    /// Sends `lookup`, whose encoding is `encoded`, over the link to the nearest learner.
+    /// Sends `lookup`, whose encoding is `encoded`, over the link to the fastest learner.
     ///
     /// # Errors
     /// When that learner does not reply soon, or serves this lookup only over HTTP.
@@ -94,8 +160,14 @@ impl LearnerClient {
                 self.send_lookup_over_link::<()>(attempt, lookup, encoded, linearizable).await?;
             Ok(((attempt.learner, body), None))
         };
-        Ok(search_learners(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask)
-            .await?)
+        let read = self.read_only_over_link(linearizable, timeout);
+        Ok(search_learners(&self.shared, read, ask).await?)
+    }
+
+    /// Returns the options for a read that ends early enough to be repeated over HTTP.
+    fn read_only_over_link(&self, is_linearizable: bool, timeout: Duration) -> Read {
+        let timeout = self.hedge_delay(is_linearizable).min(timeout / 2);
+        Read::new(&[Route::Link], is_linearizable, timeout)
     }
 
     /// Forwards `GET path` to one learner after another. Returns the first response whose status is
@@ -139,34 +211,36 @@ impl LearnerClient {
         path: &str,
         duration_max: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
-        let ask = |Attempt { learner, .. }| async move {
-            let to = address_of(&self.shared, learner)?;
-            let request = Request::new(Full::default());
-            let response = self.shared.http.proxy(&to, path, request, duration_max).await?;
-            // Try another learner after these statuses. It may be less busy, be further ahead, or
-            // still have the deleted values.
-            let is_final = !matches!(
-                response.status(),
-                StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::GONE
-            );
-            accept_if_final(is_final, (learner, response))
-        };
-        match Box::pin(search_learners(&self.shared, read, ask)).await {
-            Err(SearchFailure { error: Some(error), .. }) => Err(error),
-            Ok(served) | Err(SearchFailure { last_refusal: Some(served), .. }) => Ok(served),
-            Err(SearchFailure { foreign_nodes, .. }) if foreign_nodes.is_empty() => {
-                Err(CallError::NoLearners)
-            }
-            Err(SearchFailure { foreign_nodes, .. }) => Err(CallError::OtherCluster(foreign_nodes)),
-        }
+        let ask = |Attempt { learner, .. }| self.proxy_to(learner, path, duration_max);
+        Box::pin(search_learners(&self.shared, read, ask)).await.or_else(last_refusal_or_error)
+    }
+
+    /// Sends `GET path` to `learner`. The body of the response is cut off after `duration_max`.
+    async fn proxy_to(
+        &self,
+        learner: LearnerId,
+        path: &str,
+        duration_max: Duration,
+    ) -> AttemptResult<Forwarded, Forwarded> {
+        let to = address_of(&self.shared, learner)?;
+        let request = Request::new(Full::default());
+        let response = self.shared.http.proxy(&to, path, request, duration_max).await?;
+        // Try another learner after these statuses. It may be less busy, be further ahead, or still
+        // have the deleted values.
+        let is_final = !matches!(
+            response.status(),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::GONE
+        );
+        accept_if_final(is_final, (learner, response))
     }
 
     /// Returns the cluster's current format version, as a healthy learner reports it, or `None` if
     /// no learner responds soon.
     #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
+        let timeout = 2 * self.hedge_delay(false);
         let reply =
-            tokio::time::timeout(2 * HEDGE, self.get_from_any_learner("/health", 2 * HEDGE)).await;
+            tokio::time::timeout(timeout, self.get_from_any_learner("/health", timeout)).await;
         let health: Value = serde_json::from_slice(&reply.ok()?.ok()?.body).ok()?;
         health.get("format_version")?.as_u64()?.try_into().ok()
     }
@@ -229,14 +303,42 @@ impl LearnerClient {
             .await
     }
 
+    /// Sends a read of values over a link. Returns the body of the response.
+    async fn send_reading_over_link<R>(
+        &self,
+        attempt: Attempt,
+        reading: Reading,
+    ) -> Result<Bytes, AttemptError<R>> {
+        match self.send_read_over_link(attempt, Subject::Values(reading)).await {
+            // Without `from`, the read wants the newest values, which a learner keeps in memory. A
+            // learner that declines such a read cannot serve at all, so count that as a failure.
+            // Declining older values is normal, because the learner reads from disk only for HTTP
+            // requests.
+            Err(AttemptError::Declined(_)) if reading.from.is_none() => Err(AttemptError::Failed),
+            body => body,
+        }
+    }
+
+    /// Waits for the reply without a timeout, because the search gives up an expired attempt.
     async fn send_read_over_link<R>(
         &self,
         attempt: Attempt,
         subject: Subject,
     ) -> Result<Bytes, AttemptError<R>> {
         let call = self.gateway.ask(|reply| Call::Read(attempt.learner, subject, reply));
-        let result = tokio::time::timeout(attempt.timeout, call).await;
-        result.map_err(|_| AttemptError::Failed)?.flatten().ok_or(AttemptError::Declined(None))
+        call.await.flatten().ok_or(AttemptError::Declined(None))
+    }
+}
+
+/// Returns the result of a forwarded read that no learner has served.
+fn last_refusal_or_error(failure: SearchFailure<Forwarded>) -> Result<Forwarded, CallError> {
+    match failure {
+        SearchFailure { error: Some(error), .. } => Err(error),
+        SearchFailure { last_refusal: Some(refusal), .. } => Ok(refusal),
+        SearchFailure { foreign_nodes, .. } if foreign_nodes.is_empty() => {
+            Err(CallError::NoLearners)
+        }
+        SearchFailure { foreign_nodes, .. } => Err(CallError::OtherCluster(foreign_nodes)),
     }
 }
 

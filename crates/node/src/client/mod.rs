@@ -4,11 +4,13 @@
 //! - [`ListClient`] appends values to the list, and finds out the outcome of a write.
 //! - [`KvClient`] changes, reads and watches keys.
 //! - [`LearnerClient`] finds a learner that responds. The first two clients read through it.
+//!   `comparisons` measures which learner is the fastest.
 //! - [`LocalLearner`] reads from the learner of this node.
 //! - `permissions` checks a caller's permissions against the user table, which `users` fetches.
 //! - `problem` and `etcd_error` render the error for each API.
 
 mod changes;
+mod comparisons;
 mod error;
 #[doc(hidden)]
 pub mod etcd_error;
@@ -33,10 +35,13 @@ mod watches;
 pub use self::changes::Changed;
 #[doc(hidden)]
 pub use self::changes::WantedExtras;
+pub(crate) use self::comparisons::start_comparing_learners;
 pub use self::error::{CallError, Rejection};
 pub use self::kv::KvClient;
 #[doc(hidden)]
 pub use self::kv::reason;
+#[doc(hidden)]
+pub use self::learners::ShortRead;
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
 #[doc(hidden)]
 pub use self::list::Described;

@@ -26,7 +26,9 @@ use super::kv::{
 use super::learners::{EXTRA_TIME_FOR_ERROR_RESPONSE, post_request};
 use super::messages::{MessageReader, STREAM_DURATION_MAX, permit_for};
 use super::scans::{PARTS_BYTES_HEADER, PartReceiver};
-use super::search::{AttemptError, address_of, search_learners};
+use super::search::{
+    AttemptError, LocalReadiness, address_of, search_learners, search_local_and_other_learners,
+};
 use super::sizes::check_lookup_size;
 use super::{CallError, KvClient};
 use crate::audit;
@@ -240,6 +242,7 @@ impl KvClient {
     async fn start_range_read(&self, lookup: &Lookup, read: Read) -> Result<RangeRead, CallError> {
         let body = &lookup.to_bytes();
         check_lookup_size(&self.shared.config(), body)?;
+        let readiness = &LocalReadiness::default();
         // The futures of long reads are boxed, so that they do not enlarge the future of every
         // short read.
         let ask = |attempt: Attempt| async move {
@@ -247,13 +250,16 @@ impl KvClient {
                 Route::Link => {
                     as_whole_range(self.look_up_via_link(attempt, lookup, body, read).await)
                 }
-                Route::Local => Box::pin(self.start_range_locally(attempt, body, read)).await,
+                Route::Local => {
+                    Box::pin(self.start_range_locally(attempt, body, read, readiness)).await
+                }
                 Route::Http => {
                     Box::pin(self.start_range_over_http(attempt, body, None, read)).await
                 }
             }
         };
-        match search_learners(&self.shared, read, ask).await.map_err(search_failure_to_error)?? {
+        let start = search_local_and_other_learners(&self.shared, read, Some(readiness), ask).await;
+        match start.map_err(search_failure_to_error)?? {
             RangeResponseStart::Whole(found) => {
                 self.feed.record_returned_revision(found.revision);
                 into_range_result(found)
@@ -279,9 +285,11 @@ impl KvClient {
         attempt: Attempt,
         lookup: &Bytes,
         read: Read,
+        readiness: &LocalReadiness,
     ) -> LookupAttemptResult<RangeResponseStart> {
         let (learner, store) =
             self.learners.local_learner_and_store(attempt, read.is_linearizable).await?;
+        readiness.set();
         let revision = store.revision();
         let opened = async {
             let (pass, range) = range_of(lookup.clone())?;

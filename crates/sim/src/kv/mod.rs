@@ -27,7 +27,10 @@ use self::judge::{Broken, Judge};
 use self::quotas::QuotaFiles;
 pub(crate) use self::watches::WatchStep;
 use self::watches::Watches;
-pub(crate) use self::watches::directed::progress_does_not_fall_at_a_failover;
+pub(crate) use self::watches::directed::{
+    a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
+    watches_move_to_a_faster_learner,
+};
 use crate::disk::journal_piece;
 use crate::host::{Arrival, Host};
 use crate::network::Route;

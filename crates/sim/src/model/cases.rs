@@ -6,10 +6,13 @@ use super::{
     addresses, archive, backlogs, compactions, directed, files, journals, lags, renewals, repairs,
     restores, rollbacks, stalls, terms, upgrades, users,
 };
-use crate::kv::progress_does_not_fall_at_a_failover;
+use crate::kv::{
+    a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
+    watches_move_to_a_faster_learner,
+};
 use crate::rollout::first_seeds_hold;
 use crate::straggler::leaders;
-use crate::{bulk, distance, fleet, mounts, slow, takeover};
+use crate::{bulk, distance, fleet, learner_choice, mounts, slow, takeover, transit};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -367,9 +370,11 @@ pub const CASES: &[Case] = &[
         bug: Bug::FlapWithDistance,
         play: distance::a_round_trip_near_the_limit_changes_nothing,
     },
+    Case { bug: Bug::FetchOwnValue, play: transit::values_cross_slow_links_once },
     Case { bug: Bug::FetchOwnValue, play: distance::a_value_crosses_to_each_machine_once },
     Case { bug: Bug::ElectOnlyNearby, play: distance::continents_elect_a_leader },
     Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
+    Case { bug: Bug::ReadJoinsRound, play: distance::overlapping_reads_see_all_confirmed_writes },
     Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
     Case { bug: Bug::CrowdOutRenewals, play: bulk::a_gateway_full_of_writes_takes_renewals },
     Case { bug: Bug::KeepTerm, play: terms::a_stale_state_has_a_lower_term },
@@ -403,7 +408,19 @@ pub const CASES: &[Case] = &[
         play: upgrades::an_old_token_works_until_its_rotation_is_finished,
     },
     Case { bug: Bug::ReopenSession, play: rollbacks::a_late_opening_revives_no_session },
+    Case { bug: Bug::StayNearBesideWrites, play: distance::reads_do_not_queue_behind_slow_rounds },
     Case { bug: Bug::StayNearBesideWrites, play: distance::reads_adapt_while_writes_flow },
+    Case { bug: Bug::AskLearnerById, play: learner_choice::a_client_node_leaves_a_slow_learner },
+    Case {
+        bug: Bug::ChangeLearnerAtOnce,
+        play: learner_choice::jitter_does_not_change_the_learner,
+    },
+    Case { bug: Bug::FleeOwnLoad, play: learner_choice::a_client_node_does_not_flee_its_own_load },
+    Case { bug: Bug::CancelFirstAttempt, play: learner_choice::a_far_read_takes_one_attempt },
+    Case { bug: Bug::HedgeAfterFixedTime, play: learner_choice::a_far_read_takes_one_attempt },
+    Case { bug: Bug::WatchAtSlowLearner, play: watches_move_to_a_faster_learner },
+    Case { bug: Bug::MoveWatchesMidRevision, play: a_move_of_the_watches_ends_no_stream },
+    Case { bug: Bug::AwaitLostValue, play: transit::a_lost_value_is_fetched_soon },
     Case {
         bug: Bug::HoldElectionAgain,
         play: directed::a_candidate_without_promises_lets_others_go_first,

@@ -72,10 +72,9 @@ impl Learner {
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
         let began_at = now - span;
-        self.common
-            .repair
-            .on_long_message_arriving(began_at, now + self.common.context.settings().resend);
-        self.common.catch_up.on_long_message_arriving(now, began_at);
+        let resend = self.common.context.settings().resend;
+        self.common.repair.on_long_message_arriving(began_at, now + resend);
+        self.common.catch_up.on_long_message_arriving(now, began_at, resend);
     }
 
     // The disk.

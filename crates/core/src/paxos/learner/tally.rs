@@ -79,10 +79,9 @@ impl Votes {
         self.add_bytes_and_evict(bytes);
     }
 
-    /// Whether the value that `ballot` has proposed for `slot` has arrived.
-    pub(super) fn has_value(&self, slot: Slot, ballot: Ballot) -> bool {
-        let proposal = self.slots.get(&slot).and_then(|proposals| proposals.get(&ballot));
-        proposal.is_some_and(|proposal| proposal.batch.is_some())
+    /// Whether the value that `ballot` has proposed for `slot` has arrived, or a vote for it.
+    pub(super) fn has_proposal(&self, slot: Slot, ballot: Ballot) -> bool {
+        self.slots.get(&slot).is_some_and(|proposals| proposals.contains_key(&ballot))
     }
 
     /// Takes the chosen batch of `slot`, and forgets everything else about the slot. Returns `None`

@@ -4,11 +4,15 @@
 //! So a hub serves only as long as it keeps confirming with a quorum that it is up to date. When
 //! the confirmations stop, the node tries one learner after another. It keeps the old channel until
 //! another hub has confirmed, because the node itself may have been paused.
+//!
+//! The node also leaves a hub that works, if another learner is clearly faster. That move needs a
+//! confirmation of the new hub too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Effect;
+use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId};
 use crate::watch::{ChannelId, Settings};
 
@@ -25,6 +29,10 @@ const TIMEOUTS_PER_CONNECT_ATTEMPT_MAX: u32 = 4;
 /// it is up to date. Its confirmations may be queued behind the events.
 const TIMEOUTS_WITHOUT_CONFIRMATION_MAX: u32 = 5;
 
+/// Attempts to move to a faster learner are at least this many failover timeouts apart, because
+/// each move creates all watches again.
+const TIMEOUTS_BETWEEN_MOVES: u32 = 10;
+
 /// Chooses the learner that serves a client node's watches. Holds the connection in use, and a
 /// candidate that may replace it.
 #[derive(Debug)]
@@ -40,6 +48,10 @@ pub(super) struct Failover {
     serving_channel: Option<Channel>,
     /// A new connection whose learner has not confirmed yet that it is up to date.
     candidate_channel: Option<Channel>,
+    /// A connection to a faster learner, which is to replace a serving channel that still works.
+    faster_channel: Option<Channel>,
+    /// No connection to a faster learner is opened before this time.
+    next_move_at: Instant,
     /// When to try the next learner, unless a connected one confirms before then that it is up to
     /// date.
     next_attempt_at: Instant,
@@ -70,6 +82,8 @@ impl Failover {
             tried_learners: BTreeSet::new(),
             serving_channel: None,
             candidate_channel: None,
+            faster_channel: None,
+            next_move_at: Instant::default(),
             next_attempt_at: Instant::default(),
             searching_since: None,
             passes_over_all_learners: 0,
@@ -85,6 +99,37 @@ impl Failover {
     /// The channel that carries the watches.
     pub(super) fn serving_channel(&self) -> Option<ChannelId> {
         self.serving_channel.map(|channel| channel.id)
+    }
+
+    /// The learner that serves the watches.
+    pub(super) fn serving_learner(&self) -> Option<LearnerId> {
+        self.serving_channel.map(|channel| channel.learner)
+    }
+
+    /// Returns whether `id` is the channel to a faster learner, which does not serve yet.
+    pub(super) fn is_faster_channel(&self, id: ChannelId) -> bool {
+        self.faster_channel.is_some_and(|channel| channel.id == id)
+    }
+
+    /// Connects to `faster`, a learner that is clearly faster than the serving one. Closes an
+    /// earlier such connection if its learner is no longer the one to move to.
+    pub(super) fn move_to(
+        &mut self,
+        now: Instant,
+        faster: Option<LearnerId>,
+        out: &mut Vec<Effect>,
+    ) {
+        close_channel(self.faster_channel.take_if(|it| Some(it.learner) != faster), out);
+        if let Some(learner) = faster
+            && self.serving_learner().is_some_and(|serving| serving != learner)
+            && self.searching_since.is_none()
+            && self.faster_channel.is_none()
+            && now >= self.next_move_at
+            && !planted(Bug::WatchAtSlowLearner)
+        {
+            self.next_move_at = now + self.timeout * TIMEOUTS_BETWEEN_MOVES;
+            self.faster_channel = Some(self.connect(learner, out));
+        }
     }
 
     /// Returns how long the node has been searching for a learner to serve its watches, or `None`
@@ -105,6 +150,7 @@ impl Failover {
             return;
         }
         self.searching_since.get_or_insert(now);
+        close_channel(self.faster_channel.take(), out);
         close_channel(self.candidate_channel.take(), out);
         if self.learners.iter().all(|learner| self.tried_learners.contains(learner)) {
             self.tried_learners.clear();
@@ -121,20 +167,19 @@ impl Failover {
             return;
         };
         self.tried_learners.insert(learner);
-        self.last_channel_id.0 += 1;
-        self.candidate_channel = Some(Channel { id: self.last_channel_id, learner });
-        out.push(Effect::Connect(self.last_channel_id, learner));
+        self.candidate_channel = Some(self.connect(learner, out));
     }
 
     /// Handles a learner's confirmation on the channel `id` that it is up to date. Returns `true`
-    /// if that was the candidate channel, which now replaces the serving channel.
+    /// if that was the candidate channel or the faster one, which now replaces the serving channel.
     pub(super) fn on_confirmed(
         &mut self,
         now: Instant,
         id: ChannelId,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let successor = self.candidate_channel.take_if(|channel| channel.id == id);
+        let candidate = self.candidate_channel.take_if(|channel| channel.id == id);
+        let successor = candidate.or_else(|| self.faster_channel.take_if(|it| it.id == id));
         if let Some(successor) = successor {
             close_channel(self.serving_channel.replace(successor), out);
         }
@@ -160,6 +205,7 @@ impl Failover {
 
     /// Handles the failure of the channel `id`. Returns whether it was the serving channel.
     pub(super) fn on_disconnected(&mut self, now: Instant, id: ChannelId) -> bool {
+        self.faster_channel.take_if(|channel| channel.id == id);
         if self.candidate_channel.take_if(|channel| channel.id == id).is_some() {
             self.next_attempt_at = now + self.timeout / RETRY_DELAY_DIVISOR;
         }
@@ -174,10 +220,17 @@ impl Failover {
     pub(super) fn close_all_channels(&mut self, out: &mut Vec<Effect>) {
         close_channel(self.serving_channel.take(), out);
         close_channel(self.candidate_channel.take(), out);
+        close_channel(self.faster_channel.take(), out);
         self.tried_learners.clear();
         self.next_attempt_at = Instant::default();
         self.searching_since = None;
         self.passes_over_all_learners = 0;
+    }
+
+    fn connect(&mut self, learner: LearnerId, out: &mut Vec<Effect>) -> Channel {
+        self.last_channel_id.0 += 1;
+        out.push(Effect::Connect(self.last_channel_id, learner));
+        Channel { id: self.last_channel_id, learner }
     }
 }
 

@@ -192,6 +192,25 @@ impl Client {
         self.newest_revision = self.newest_revision.max(revision);
     }
 
+    /// The learner that serves the watches, if any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serving_learner(&self) -> Option<LearnerId> {
+        self.failover.serving_learner()
+    }
+
+    /// Reports which learner is clearly faster than the serving one, if any. Call this before each
+    /// [`Client::tick`]. The watches move once that learner has confirmed that it is up to date.
+    #[doc(hidden)]
+    pub fn on_faster_learner(
+        &mut self,
+        now: Instant,
+        faster: Option<LearnerId>,
+        out: &mut Vec<Effect>,
+    ) {
+        self.failover.move_to(now, faster, out);
+    }
+
     /// Call this after a batch of inputs. Connects to a learner if necessary, and sends it
     /// flow-control grants, new watches and progress requests.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {

@@ -21,6 +21,14 @@ impl Client {
         message: FromHub,
         out: &mut Vec<Effect>,
     ) {
+        // A move would end a stream that has received only a part of a large revision. The move to
+        // a faster learner is not urgent, so it waits for a later confirmation.
+        if self.failover.is_faster_channel(channel)
+            && self.streams.values().any(|stream| stream.watch_receiving_pieces().is_some())
+            && !planted(Bug::MoveWatchesMidRevision)
+        {
+            return;
+        }
         let is_confirmed = matches!(message, FromHub::Confirmed(_));
         if is_confirmed && self.failover.on_confirmed(now, channel, out) {
             self.on_channel_lost(out);

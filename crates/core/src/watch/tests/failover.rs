@@ -22,6 +22,30 @@ fn watches_leave_a_learner_that_is_cut_off_and_miss_nothing() {
 }
 
 #[test]
+fn watches_move_to_a_faster_learner_once_it_confirms_and_miss_nothing() {
+    let mut cluster = Cluster::new();
+    let stream = cluster.open();
+    cluster.watch(stream, "a", None);
+    cluster.learners[1].is_connected = false;
+
+    let mut effects = Vec::new();
+    let faster = LearnerId(NodeId::new(2).unwrap());
+    cluster.client.on_faster_learner(cluster.now, Some(faster), &mut effects);
+    let [client::Effect::Connect(id, _)] = effects[..] else { panic!("{effects:?}") };
+    cluster.channels.insert(id, 1);
+    cluster.step_hub(1, hub::Input::Connected(id));
+    cluster.apply(&[put("a", 1)]);
+    cluster.wait(3 * SECOND);
+    assert_eq!(learners_in_use(&cluster), [0, 1]);
+    cluster.learners[1].is_connected = true;
+    cluster.apply(&[put("a", 1)]);
+    cluster.wait(SECOND);
+
+    assert_eq!(learners_in_use(&cluster), [1]);
+    assert_eq!(cluster.read_revisions(stream), [2, 3]);
+}
+
+#[test]
 fn an_idle_watch_survives_a_failover_right_after_a_compaction() {
     let mut cluster = Cluster::new();
     let stream = cluster.open();

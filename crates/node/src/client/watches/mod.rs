@@ -200,8 +200,11 @@ impl WatchTask {
         // The state machine chooses a learner only in `tick`, so it needs the list of learners only
         // here.
         if self.client.deadline().is_some_and(|deadline| deadline <= now) {
-            let learners = Input::Learners(learners_by_preference(&self.kv.shared));
-            self.client.step(now, learners, &mut self.pending_effects);
+            let learners = learners_by_preference(&self.kv.shared);
+            let is_slow = self.is_serving_learner_slow(now);
+            let faster = learners.first().copied().filter(|_| is_slow);
+            self.client.on_faster_learner(now, faster, &mut self.pending_effects);
+            self.client.step(now, Input::Learners(learners), &mut self.pending_effects);
             self.client.tick(now, &mut self.pending_effects);
             self.kv.shared.metrics.watches().set(self.client.count_watches());
         }
@@ -215,6 +218,22 @@ impl WatchTask {
             let Some(id) = full else { return };
             self.on_channel_event(now, ChannelEvent::Closed(id));
         }
+    }
+
+    /// Returns whether another learner is clearly faster than the one that serves the watches. Also
+    /// keeps the comparisons going, because a node with watches may make no reads.
+    fn is_serving_learner_slow(&self, now: Instant) -> bool {
+        let shared = &self.kv.shared;
+        let serving = self.client.serving_learner();
+        let Some(serving) = serving.filter(|learner| !shared.neighbours.has(learner.node())) else {
+            return false;
+        };
+        let measured = shared.read_times.of(true);
+        let mut ranking = measured.ranking.lock();
+        if ranking.poll_comparison_due(now) {
+            measured.comparison_due.notify_one();
+        }
+        ranking.is_slow(serving)
     }
 
     fn perform_effects(&mut self) {

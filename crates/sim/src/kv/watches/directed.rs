@@ -1,9 +1,9 @@
-//! A directed case for the watches: an order of events that random runs hardly ever reach.
+//! Directed cases for the watches: orders of events that random runs hardly ever reach.
 
-use paxosd_core::kv::{Event, Op, Put, Request, Store, Txn};
+use paxosd_core::kv::{Event, KeyRange, Op, Put, Request, Store, Txn, Watch};
 use paxosd_core::types::{Instant, LearnerId, NodeId, Revision};
 use paxosd_core::watch::client::{self, Notice};
-use paxosd_core::watch::{ChannelId, Client, Hub, Settings, StreamId, hub};
+use paxosd_core::watch::{ChannelId, Client, Hub, Settings, StreamId, WatchId, hub};
 
 const SETTINGS: Settings = Settings::new(Event::bytes);
 const STREAM: StreamId = StreamId(1);
@@ -29,6 +29,42 @@ pub(crate) fn progress_does_not_fall_at_a_failover() {
     assert_eq!(node.told, [progress.clone(), progress], "progress falls at a failover");
 }
 
+pub(crate) fn watches_move_to_a_faster_learner() {
+    let mut node = ClientNode::new();
+    node.take(vec![client::Input::Open { id: STREAM, needs_leader: false }]);
+    node.take(Learner::new().connect(node.channel));
+
+    node.offer_faster_learner();
+    assert!(node.client.serving_learner() == faster_learner(), "watches stay at a slow learner");
+}
+
+/// The faster learner confirms while the caller has only the first piece of a large revision.
+pub(crate) fn a_move_of_the_watches_ends_no_stream() {
+    let (mut node, mut old) = (ClientNode::new(), Learner::new());
+    let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("a", vec![b'x'; 200_000]))]));
+    old.store.apply(&put).expect("an empty store takes a key");
+    node.take(vec![client::Input::Open { id: STREAM, needs_leader: false }]);
+    let mut requests = node.take(old.connect(node.channel));
+    let id = WatchId { stream: STREAM, number: 1 };
+    let (watch, from) = (Watch::of(KeyRange::prefix("a".into())), Some(old.store.revision()));
+    requests.extend(node.take(vec![client::Input::Create { id, watch, from, quiet: None }]));
+    let has_piece = |node: &ClientNode| node.told.iter().any(|it| matches!(it, Notice::Piece(..)));
+    for _ in 0..5 {
+        if !has_piece(&node) {
+            requests = node.take(old.take(requests));
+            requests.push(hub::Input::Confirmed);
+        }
+    }
+    assert!(has_piece(&node), "the revision has begun");
+
+    node.offer_faster_learner();
+    assert!(!node.told.iter().any(|it| matches!(it, Notice::Ended(_))), "a move ends a stream");
+}
+
+fn faster_learner() -> Option<LearnerId> {
+    NodeId::new(2).ok().map(LearnerId)
+}
+
 struct ClientNode {
     now: Instant,
     client: Client,
@@ -44,6 +80,15 @@ impl ClientNode {
         let learners = (1..=2).flat_map(NodeId::new).map(LearnerId).collect();
         node.take(vec![client::Input::Learners(learners)]);
         node
+    }
+
+    /// Reports the second learner as faster, and lets it confirm if the node connects to it.
+    fn offer_faster_learner(&mut self) {
+        let mut effects = Vec::new();
+        self.client.on_faster_learner(self.now, faster_learner(), &mut effects);
+        if let [client::Effect::Connect(channel, _)] = effects[..] {
+            self.take(Learner::new().connect(channel));
+        }
     }
 
     fn ask_progress(&mut self, learner: &mut Learner) {

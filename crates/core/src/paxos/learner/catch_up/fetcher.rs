@@ -2,7 +2,7 @@
 //! snapshot.
 
 use super::plan::SlotSource;
-use super::{CatchUp, PageProgress, SnapshotDownload, SnapshotReply};
+use super::{CatchUp, NextSlot, PageProgress, SnapshotDownload, SnapshotReply};
 use crate::paxos::event::Event;
 use crate::paxos::learner::Effect;
 use crate::paxos::learner::context::Context;
@@ -35,13 +35,12 @@ impl<'a> Fetcher<'a> {
         Self { catch_up, download, context, delivered }
     }
 
-    /// Sends the requests that are due. Call this only while slots are missing. `has_next_value`
-    /// says whether the learner has the value that the leader has proposed for the next slot.
+    /// Sends the requests that are due. Call this only while slots are missing.
     pub(crate) fn tick(
         &mut self,
         now: Instant,
         epoch: &Epoch,
-        has_next_value: bool,
+        next: NextSlot,
         out: &mut Vec<Effect>,
     ) {
         assert!(
@@ -51,20 +50,15 @@ impl<'a> Fetcher<'a> {
         if let Some(learner) = self.catch_up.learner_to_ask_if_pause_ended(now) {
             self.request_entries(now, learner, out);
         }
-        // If only the votes for the next slot are missing, and the leader is still waiting for them
-        // too, do not fetch. Each acceptor would only send a value that this learner already has.
-        let awaits_only_votes = has_next_value
-            && self.catch_up.is_unchosen(self.delivered.next())
-            && !planted(Bug::FetchOwnValue);
-        if self.catch_up.poll_fetch_due(
-            now,
-            self.delivered,
-            awaits_only_votes,
-            self.context.settings(),
-        ) {
+        let settings = self.context.settings();
+        let is_in_transit = self.catch_up.is_in_transit(now, next, settings);
+        if self.catch_up.poll_fetch_due(now, self.delivered, is_in_transit, settings) {
             self.request_from_next_source(now, epoch, out);
         }
-        if self.catch_up.poll_ask_leader_due(now, self.delivered, self.context) {
+        // A slot that this leader has not proposed may hold a vote from an earlier leader. Only a
+        // request makes the leader decide it.
+        let is_being_decided = is_in_transit && next.is_proposed;
+        if self.catch_up.poll_ask_leader_due(now, self.delivered, is_being_decided, self.context) {
             self.ask_leader_to_decide_slots(out);
         }
     }

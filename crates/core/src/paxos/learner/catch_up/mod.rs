@@ -10,11 +10,13 @@
 //! 4. Ask the leader to decide the slots (a *fill*), if the votes show no quorum.
 //!
 //! Fetching competes with new writes for the network and the disks, so the learner avoids asking
-//! for anything that may still arrive. `plan` decides whom to ask and when, `pace` adds pauses
-//! between pages, `download` tracks an incoming snapshot, and `fetcher` sends the requests.
+//! for anything that may still arrive. `in_transit` tells whether the next slot is on its way,
+//! `plan` decides whom to ask and when, `pace` adds pauses between pages, `download` tracks an
+//! incoming snapshot, and `fetcher` sends the requests.
 
 mod download;
 mod fetcher;
+mod in_transit;
 mod pace;
 mod plan;
 mod replies;
@@ -22,5 +24,6 @@ mod replies;
 pub use self::download::Arrived;
 pub(super) use self::download::SnapshotDownload;
 pub(super) use self::fetcher::Fetcher;
+pub(super) use self::in_transit::NextSlot;
 pub(super) use self::plan::CatchUp;
 pub(super) use self::replies::{EntriesReply, PageProgress, SnapshotReply, VotesReply};

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::PageProgress;
+use super::in_transit::{InTransit, NextSlot};
 use super::pace::{FetchThrottle, PageMeasurement};
 use crate::paxos::learner::LearnerSettings;
 use crate::paxos::learner::context::Context;
@@ -24,9 +25,9 @@ const PAGE_TIMEOUT_RESEND_INTERVALS_MAX: u32 = 8;
 /// acceptors and another learner.
 const FETCH_ATTEMPTS_PER_ROUND: usize = 4;
 
-/// How long the learner waits before it fetches votes, in resend intervals. This applies if it
-/// already has the value of the next slot, and the leader is still waiting for the votes too.
-const AWAIT_VOTES_RESEND_INTERVALS: u32 = 2;
+/// How long the learner waits at most for a slot that the leader still calls unchosen. The slot may
+/// be chosen nonetheless, if the leader keeps missing a vote.
+const IN_TRANSIT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// If the acceptors have trimmed the next slot, and no learner supplies it for this many resend
 /// intervals, the learner is considered *stranded*: it has no source for the slot.
@@ -61,6 +62,8 @@ pub(crate) struct CatchUp {
     /// The first unchosen slot, according to the leader's last heartbeat. Reset to `None` whenever
     /// `begin_fetch_attempt` picks the acceptors as the source to ask.
     first_unchosen: Option<Slot>,
+    /// Tells whether the next slot is still on its way from the leader.
+    in_transit: InTransit,
     /// Since when the next slot has been missing.
     next_slot_missing_since: Instant,
     /// The time until which the reply to the last request is expected. A large message that begins
@@ -137,6 +140,7 @@ impl CatchUp {
             leader_ballot: None,
             last_slot_of_previous_leader: Slot::ZERO,
             first_unchosen: None,
+            in_transit: InTransit::default(),
             next_slot_missing_since: now,
             reply_expected_until: now,
             long_message_seen_at: now,
@@ -159,7 +163,13 @@ impl CatchUp {
     }
 
     /// Handles a leader's heartbeat, which says that all slots before `first_unchosen` are chosen.
-    pub(crate) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        now: Instant,
+        ballot: Ballot,
+        first_unchosen: Slot,
+        delivered: Slot,
+    ) {
         self.raise_highest_known_slot(first_unchosen.previous());
         if self.leader_ballot.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader)
         {
@@ -168,6 +178,10 @@ impl CatchUp {
         if self.leader_ballot <= Some(ballot) {
             self.leader_ballot = Some(ballot);
             self.first_unchosen = Some(first_unchosen);
+            if self.in_transit.on_heartbeat(now, ballot, first_unchosen, delivered.next()) {
+                // The votes take other links than this heartbeat, so give them a moment more.
+                self.next_slot_missing_since = self.next_slot_missing_since.max(now);
+            }
         }
     }
 
@@ -202,7 +216,8 @@ impl CatchUp {
 
     /// Records that the leader has sent a new value of this many `bytes`. The pauses between
     /// fetches take such new writes into account.
-    pub(crate) fn on_new_value(&mut self, bytes: usize) {
+    pub(crate) fn on_new_value(&mut self, now: Instant, bytes: usize) {
+        self.in_transit.on_value(now, bytes);
         self.throttle.on_new_value(bytes);
     }
 
@@ -281,9 +296,18 @@ impl CatchUp {
         self.trimmed_by_acceptors_through > delivered
     }
 
-    /// Whether the leader's last heartbeat shows that it is still waiting for votes in `slot` too.
-    pub(super) fn is_unchosen(&self, slot: Slot) -> bool {
-        self.first_unchosen.is_some_and(|first_unchosen| first_unchosen <= slot)
+    /// Whether the `next` slot is still on its way, so that a fetch would only bring further copies
+    /// of its value.
+    pub(super) fn is_in_transit(
+        &self,
+        now: Instant,
+        next: NextSlot,
+        settings: &LearnerSettings,
+    ) -> bool {
+        let overdue_for = now.since(self.next_slot_missing_since + settings.gap);
+        next.slot > self.trimmed_by_acceptors_through
+            && overdue_for < IN_TRANSIT_WAIT_MAX
+            && self.in_transit.is_expected(now, next, overdue_for, settings.resend)
     }
 
     /// Whether pages of entries have been arriving for more than [`LONG_TRANSFER_RESEND_INTERVALS`]
@@ -297,7 +321,13 @@ impl CatchUp {
     /// Handles a large message that began to arrive at `began_at`, and is only partly received. The
     /// message may be the reply with the missing slots. In that case, no new request is sent while
     /// it keeps arriving.
-    pub(crate) fn on_long_message_arriving(&mut self, now: Instant, began_at: Instant) {
+    pub(crate) fn on_long_message_arriving(
+        &mut self,
+        now: Instant,
+        began_at: Instant,
+        resend: Duration,
+    ) {
+        self.in_transit.on_long_message_arriving(now, began_at, resend);
         if began_at <= self.reply_expected_until && !planted(Bug::AskWhileArriving) {
             self.long_message_seen_at = now;
         }
@@ -328,13 +358,12 @@ impl CatchUp {
     }
 
     /// Returns whether to fetch missing slots now, and schedules the next check. Also updates
-    /// `has_no_source_for_slots`. `awaits_only_votes` means that the next slot has its value but no
-    /// quorum yet. The learner then waits longer before it fetches.
+    /// `has_no_source_for_slots`. No fetch is due while the next slot `is_in_transit`.
     pub(super) fn poll_fetch_due(
         &mut self,
         now: Instant,
         delivered: Slot,
-        awaits_only_votes: bool,
+        is_in_transit: bool,
         settings: &LearnerSettings,
     ) -> bool {
         let LearnerSettings { gap, resend, .. } = *settings;
@@ -349,19 +378,20 @@ impl CatchUp {
         if now < self.fetch_at {
             return false;
         }
-        let wait = if awaits_only_votes { resend * AWAIT_VOTES_RESEND_INTERVALS } else { gap };
-        let is_due = stuck_for >= wait || self.needs_slots_of_previous_leader(delivered);
+        let is_due =
+            stuck_for >= gap && !is_in_transit || self.needs_slots_of_previous_leader(delivered);
         self.fetch_at = now + gap;
         self.last_slot_of_previous_leader = Slot::ZERO;
         is_due && !is_arriving
     }
 
     /// Returns whether to ask the leader now to decide the missing slots, and schedules the next
-    /// check.
+    /// check. `is_being_decided` says that the leader is known to work on the next slot already.
     pub(super) fn poll_ask_leader_due(
         &mut self,
         now: Instant,
         delivered: Slot,
+        is_being_decided: bool,
         context: &Context,
     ) -> bool {
         let settings = context.settings();
@@ -381,7 +411,8 @@ impl CatchUp {
         let is_due = now.since(self.next_slot_missing_since) >= settings.fill_after
             && !self.is_next_slot_trimmed(delivered)
             && now.since(self.long_message_seen_at) >= settings.gap
-            && !has_untried_sources;
+            && !has_untried_sources
+            && !is_being_decided;
         if is_due {
             self.ask_leader_backoff.grow();
         }

@@ -108,6 +108,8 @@ pub(super) struct Reads {
     /// The shortest recent duration of a query to the acceptors, which shows whether the quorum is
     /// far away.
     shortest_round_time: RecentMinimum,
+    /// The duration of the last query to the acceptors.
+    last_round_time: Duration,
     /// The acceptors that formed the quorum for the last query, and when that quorum was complete.
     last_quorum: Option<(Tally, Instant)>,
     /// The reads for which a quorum of acceptors has replied, by the slot that must be delivered
@@ -125,6 +127,7 @@ impl Reads {
             awaiting_next_round: BTreeSet::new(),
             rounds: VecDeque::new(),
             shortest_round_time: RecentMinimum::default(),
+            last_round_time: Duration::ZERO,
             last_quorum: None,
             awaiting_delivery: BTreeMap::new(),
             caught_up_at_slot: Some(Slot::ZERO),
@@ -147,6 +150,10 @@ impl Reads {
     #[inline]
     pub(super) fn has_caught_up_by(&self, slot: Slot) -> bool {
         self.caught_up_at_slot.is_some_and(|caught_up_at_slot| caught_up_at_slot <= slot)
+    }
+
+    pub(super) const fn last_round_time(&self) -> Duration {
+        self.last_round_time
     }
 
     /// Queues a read until the next query to the acceptors begins.
@@ -375,6 +382,7 @@ impl Reads {
     /// that overlaps writes is ignored: acceptors then reply only after their disk sync, which
     /// would make the quorum look far away.
     fn record_round_time(&mut self, took: Duration, overlaps_writes: bool) {
+        self.last_round_time = took;
         let shortest = self.shortest_round_time.provisional_min();
         if !overlaps_writes || shortest.is_none_or(|time| time >= FAR_ROUND_TRIP_MIN) {
             self.shortest_round_time.add(took);

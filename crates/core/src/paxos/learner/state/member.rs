@@ -13,7 +13,9 @@ use crate::kv::Store;
 use crate::paxos::epochs::{self, EpochAnnouncer};
 use crate::paxos::event::Event;
 use crate::paxos::learner::audit::StateAudit;
-use crate::paxos::learner::catch_up::{EntriesReply, PageProgress, SnapshotReply, VotesReply};
+use crate::paxos::learner::catch_up::{
+    EntriesReply, NextSlot, PageProgress, SnapshotReply, VotesReply,
+};
 use crate::paxos::learner::context::Context;
 use crate::paxos::learner::notices::Notices;
 use crate::paxos::learner::reads::HighestVoteReply;
@@ -201,11 +203,11 @@ impl Member {
         }
         match message {
             ToLearner::Vote(vote) => self.on_vote(common, vote),
-            ToLearner::Proposed(accepted) => self.on_proposed(common, accepted),
-            ToLearner::Chosen(accepted) => self.on_chosen(common, accepted),
+            ToLearner::Proposed(accepted) => self.on_proposed(common, now, accepted),
+            ToLearner::Chosen(accepted) => self.on_chosen(common, now, accepted),
             ToLearner::Heartbeat { ballot, first_unchosen } => {
                 self.observe_leader_ballot(ballot);
-                common.catch_up.on_heartbeat(ballot, first_unchosen);
+                common.catch_up.on_heartbeat(now, ballot, first_unchosen, self.delivered_slot());
             }
             ToLearner::HighestVote { acceptor, nonce, slot } => {
                 self.on_highest_vote(common, now, HighestVoteReply { acceptor, nonce, slot }, out);
@@ -301,15 +303,13 @@ impl Member {
         common.history.free_memory_if_due(now, &mut self.replica);
         common.reads.tick(now, &common.context, &self.membership, self.state_machine(), out);
         if self.is_lagging(common) {
-            let next = self.delivered_slot().next();
-            let has_value =
-                self.leader_ballot.is_some_and(|ballot| self.votes.has_value(next, ballot));
-            common.fetcher(self.delivered_slot()).tick(
-                now,
-                self.membership.epoch(),
-                has_value,
-                out,
-            );
+            let slot = self.delivered_slot().next();
+            let leader_ballot = self.leader_ballot;
+            let is_proposed =
+                leader_ballot.is_some_and(|ballot| self.votes.has_proposal(slot, ballot));
+            let last_round_time = common.reads.last_round_time();
+            let next = NextSlot { slot, leader_ballot, is_proposed, last_round_time };
+            common.fetcher(self.delivered_slot()).tick(now, self.membership.epoch(), next, out);
         }
         if common.ticks.is_due(now) {
             let leader = self.leader_for_commands(common);
@@ -508,18 +508,18 @@ impl Member {
 
     /// Keeps a value that the leader has proposed, because votes carry only its digest. The slot
     /// does not count as missing yet: no acceptor may have voted in it.
-    fn on_proposed(&mut self, common: &mut CommonState, accepted: Accepted) {
-        common.catch_up.on_new_value(accepted.batch.len());
+    fn on_proposed(&mut self, common: &mut CommonState, now: Instant, accepted: Accepted) {
+        common.catch_up.on_new_value(now, accepted.batch.len());
         if self.is_in_vote_window(&common.context, accepted.slot) {
             self.votes.store_proposed_value(accepted);
         }
     }
 
     /// Keeps a value for which the leader has counted a quorum.
-    fn on_chosen(&mut self, common: &mut CommonState, accepted: Accepted) {
+    fn on_chosen(&mut self, common: &mut CommonState, now: Instant, accepted: Accepted) {
         self.observe_leader_ballot(accepted.ballot);
         common.catch_up.raise_highest_known_slot(accepted.slot);
-        common.catch_up.on_new_value(accepted.batch.len());
+        common.catch_up.on_new_value(now, accepted.batch.len());
         if self.is_in_vote_window(&common.context, accepted.slot) {
             self.votes.store_chosen_value(accepted);
         }

@@ -63,6 +63,70 @@ fn a_slot_that_was_just_proposed_is_not_a_gap() {
 }
 
 #[test]
+fn a_slot_is_not_fetched_until_the_leader_says_that_it_is_chosen() {
+    for first_news in [vec![vote(4, 1)], vec![proposed(1), vote(4, 1)]] {
+        let mut host = Host::formed();
+        host.receive(heartbeat(1));
+        first_news.into_iter().for_each(|message| _ = host.receive(message));
+        for _ in 0..20 {
+            host.advance(RESEND_MS);
+            host.receive(heartbeat(1));
+        }
+        host.receive(heartbeat(2));
+        host.advance(GAP_MS - 1);
+        assert_eq!((fetched_from(&host.effects), fill_requests(&host.effects)), (vec![], vec![]));
+        assert_eq!(fetched_from(&host.advance(GAP_MS + 1)), [None]);
+    }
+}
+
+#[test]
+fn a_slot_is_fetched_when_the_leader_falls_silent() {
+    let mut host = Host::formed();
+    host.receive(heartbeat(1));
+    host.receive(vote(4, 1));
+    assert_eq!(fetched_from(&host.advance(2 * RESEND_MS - 1)), []);
+    assert_eq!(fetched_from(&host.advance(GAP_MS + 1)), [None]);
+}
+
+#[test]
+fn a_leader_whose_values_are_large_may_be_silent_for_longer() {
+    let mut host = Host::formed();
+    host.choose(1);
+    host.receive(heartbeat(2));
+    host.receive(chosen_with_bytes(2, 200_000));
+    host.receive(chosen_with_bytes(3, 10));
+    host.receive(vote(4, 4));
+    assert_eq!(fetched_from(&host.advance(1999)), []);
+    assert_eq!(fetched_from(&host.advance(GAP_MS + 1)), [None]);
+}
+
+#[test]
+fn a_read_waits_for_the_leader_only_while_values_are_large() {
+    for (bytes, fetches) in [(10, 1), (2000, 0)] {
+        let mut host = Host::formed();
+        host.choose(1);
+        host.receive(chosen_with_bytes(2, bytes));
+        host.receive(heartbeat(3));
+        let nonce = host.read(1);
+        host.receive(highest_vote(4, nonce, 3));
+        host.receive(highest_vote(5, nonce, 3));
+        assert_eq!(fetched_from(&host.advance(2 * GAP_MS)).len(), fetches);
+    }
+}
+
+#[test]
+fn a_slot_that_a_slow_round_has_revealed_gets_as_long_to_arrive() {
+    let mut host = Host::formed();
+    let nonce = host.read(1);
+    host.advance(2 * GAP_MS);
+    host.receive(heartbeat(1));
+    host.receive(highest_vote(4, nonce, 1));
+    host.receive(highest_vote(5, nonce, 1));
+    assert_eq!(fetched_from(&host.advance(3 * GAP_MS - 1)), []);
+    assert_eq!(fetched_from(&host.advance(1)), [None]);
+}
+
+#[test]
 fn a_learner_that_gets_the_epoch_late_does_not_ask_the_leader() {
     let mut host = Host::new(None);
     host.advance(10 * FILL_AFTER_MS);
@@ -181,4 +245,13 @@ fn the_leader_is_not_asked_about_trimmed_slots() {
     host.receive(entries_of(8, 1..=30, 30));
     host.choose(32);
     assert_eq!(fill_requests(&host.advance(FILL_AFTER_MS)).len(), PROPOSERS.len());
+}
+
+fn heartbeat(first_unchosen: u64) -> ToLearner {
+    ToLearner::Heartbeat { ballot: ballot(5, 1), first_unchosen: slot(first_unchosen) }
+}
+
+fn chosen_with_bytes(number: u64, bytes: usize) -> ToLearner {
+    let batch = Batch::of(&[write(1, number, &["x".repeat(bytes).as_str()])]);
+    ToLearner::Chosen(Accepted { slot: slot(number), ballot: ballot(5, 1), batch })
 }
