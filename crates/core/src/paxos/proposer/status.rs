@@ -126,9 +126,9 @@ impl Proposer {
         self.shared.distance.take_measured_round_trips()
     }
 
-    /// Returns whether a value needs the vote of an acceptor with a long round-trip time. As a leader,
-    /// this proposer then keeps more slots in flight, and lets every learner count the votes
-    /// itself.
+    /// Returns whether a value needs the vote of an acceptor with a long round-trip time. As a
+    /// leader, this proposer then keeps more slots in flight, and lets every learner count the
+    /// votes itself.
     #[doc(hidden)]
     #[must_use]
     pub fn is_quorum_far(&self) -> bool {

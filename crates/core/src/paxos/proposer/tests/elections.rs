@@ -33,7 +33,7 @@ fn a_follower_starts_a_pre_vote_only_if_heartbeats_stop() {
     let mut lab = Lab::following();
     for _ in 0..100 {
         lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
-        assert_eq!(lab.advance(HEARTBEAT), []);
+        assert_eq!(events(&lab.advance(HEARTBEAT)), []);
     }
     assert_eq!(lab.status().leader, Some(ballot(5, 2)));
     let silence = lab.advance(TIMEOUT * 3 / 2);

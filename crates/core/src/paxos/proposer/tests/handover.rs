@@ -87,9 +87,12 @@ fn a_leader_hands_over_to_the_named_proposer_after_its_slots_and_runs_on() {
     assert_eq!(returned_to_gateway(&effects), [refused(2, vec![late.id], reason)]);
     assert!(lab.status().is_leader);
     lab.choose(1);
-    let resign = Outbound::Proposer(ProposerId(node(3)), ToProposer::Resign { ballot });
+    // This ballot tells the successor that an operator has chosen it.
+    let successor = ProposerId(node(3));
+    let ballot = Ballot { round: ballot.round + 1, proposer: successor, ..ballot };
+    let resign = Outbound::Proposer(successor, ToProposer::Resign { ballot });
     assert!(lab.seen.contains(&Effect::Send(resign)) && !lab.seen.contains(&Effect::Left));
-    assert_eq!(lab.advance(TIMEOUT - 1), []);
+    assert_eq!(events(&lab.advance(TIMEOUT - 1)), []);
     assert!(events(&lab.advance(TIMEOUT)).contains(&Event::Asks), "the successor may have died");
 }
 
