@@ -107,6 +107,9 @@ pub struct Brief {
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.
     pub round_trips_us: BTreeMap<String, u64>,
+    /// Whether the node leads because an operator has chosen it, and so never hands over by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_pinned_leader: bool,
     /// How long the node's writes in flight take, in milliseconds. Only set while the node has a
     /// backlog, which means that further writes have to wait a long time or have just failed.
     pub backlog_ms: Option<u64>,

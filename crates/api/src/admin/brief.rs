@@ -171,6 +171,7 @@ impl AdminService {
             link_losses: shared.neighbours.slowness.link_losses(),
             backlog_ms,
             round_trips_us: shared.metrics.round_trips().micros(),
+            is_pinned_leader: shared.metrics.handovers().is_pinned(),
             slow_names: RESOLVER.slow_names(),
             failing_names: self.failing_names(),
             link_damage_age_s: damaged_records().map(|(_, age)| age.as_secs()),

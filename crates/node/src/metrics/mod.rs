@@ -9,6 +9,7 @@ mod durations;
 mod etcd;
 mod files;
 mod grpc;
+mod handovers;
 mod network;
 mod process;
 mod slowness;
@@ -44,6 +45,8 @@ pub use self::etcd::etcd_text;
 pub use self::files::FileMetrics;
 #[doc(hidden)]
 pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
+#[doc(hidden)]
+pub use self::handovers::HandoverMetrics;
 #[doc(hidden)]
 pub use self::network::RoundTrips;
 #[doc(hidden)]
@@ -141,6 +144,7 @@ pub struct Metrics {
     /// The metrics of damaged files and a full disk.
     files: FileMetrics,
     slowness: SlownessGauges,
+    handovers: HandoverMetrics,
     grpc: GrpcMetrics,
 }
 
@@ -261,6 +265,7 @@ impl Metrics {
             capacity: CapacityGauges::default(),
             files: FileMetrics::default(),
             slowness: SlownessGauges::default(),
+            handovers: HandoverMetrics::default(),
             grpc: GrpcMetrics::new(),
             registry: Arc::default(),
         };
@@ -333,6 +338,7 @@ impl Metrics {
         metrics.capacity.register(&mut registry);
         metrics.files.register(&mut registry);
         metrics.slowness.register(&mut registry);
+        metrics.handovers.register(&mut registry);
         registry.register_collector(Box::new(network::NetworkMetrics(metrics.round_trips.clone())));
         LazyLock::force(&process::PROCESS_START_UNIX_S);
         Self { registry: Arc::new(registry), ..metrics }
@@ -425,6 +431,12 @@ impl Metrics {
     #[must_use]
     pub const fn slowness(&self) -> &SlownessGauges {
         &self.slowness
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn handovers(&self) -> &HandoverMetrics {
+        &self.handovers
     }
 
     #[doc(hidden)]

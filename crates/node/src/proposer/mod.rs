@@ -255,8 +255,9 @@ impl Task {
                 self.proposer.step(now, proposer::Input::LinkDown(node), &mut self.pending_effects);
             }
             Input::Call(Call::Status(reply)) => {
-                // Refresh the round-trip metrics here, because every reader of them requests the
-                // status first.
+                // Refresh these metrics here, because every reader of them requests the status
+                // first.
+                self.shared.metrics.handovers().set_pinned(self.proposer.is_pinned_leader());
                 let config = self.shared.config();
                 let named = |(id, time): (AcceptorId, _)| {
                     Some((config.node(id.node())?.name.clone(), time))

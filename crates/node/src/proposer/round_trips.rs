@@ -40,6 +40,7 @@ fn report_handover(shared: &Shared, handover: AutomaticHandover) {
         handover.successor_write_time.as_millis(),
         handover.write_time.as_millis(),
     );
+    shared.metrics.handovers().count_automatic_handover();
     info!(kind = EVENT_KIND, "{text}");
     shared.ring.note(EVENT_KIND, Some(successor), text);
 }

@@ -69,6 +69,18 @@ impl ClusterView<'_> {
             to_quorum_ms(leader).filter(|ms| *ms >= 2 * near_ms + ROUND_TRIP_GAIN_MS_MIN)?;
         let far = &leader.target.name;
         let near = &best.target.name;
+        let command = format!("`paxosd members lead {}`", command_argument(best));
+        let advice = if leader.state()?.is_pinned_leader {
+            format!(
+                "An operator has chosen {far}, so it does not hand over by itself. For quicker \
+                 writes, run {command}."
+            )
+        } else {
+            format!(
+                "A leader that slows most machines hands over by itself, unless \
+                 `leader.automatic_handover` is false. To move it now, run {command}."
+            )
+        };
         Some(Finding {
             kind: LEADER_FAR_KIND.to_owned(),
             severity: Severity::Info,
@@ -76,10 +88,7 @@ impl ClusterView<'_> {
             text: format!(
                 "The leader {far} is {far_ms} ms from a quorum, and {near} only {near_ms} ms."
             ),
-            advice: format!(
-                "For quicker writes, run `paxosd members lead {}`.",
-                command_argument(best)
-            ),
+            advice,
             value: Some(far_ms),
         })
     }

@@ -678,8 +678,15 @@ fn a_leader_far_from_the_others_should_hand_over() {
     };
     let far = measured(healthy(), "proposer1", [0, 40, 41]);
     assert_eq!(found(&measured(far.clone(), "proposer2", [40, 0, 30])), []);
-    let finding = only(&measured(far, "proposer2", [40, 0, 1]));
+    let beside_near = measured(far, "proposer2", [40, 0, 1]);
+    let finding = only(&beside_near);
     assert!(finding.value == Some(40) && finding.advice.contains("lead proposer2"), "{finding:?}");
+    assert!(finding.advice.contains("hands over by itself"), "{finding:?}");
+
+    let pinned = with(beside_near, "proposer1", |it| {
+        it.result.as_mut().unwrap().state.is_pinned_leader = true;
+    });
+    assert!(only(&pinned).advice.starts_with("An operator has chosen proposer1"));
 }
 
 #[test]
