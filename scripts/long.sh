@@ -10,6 +10,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
 simulator() {
     cargo sim --seeds 10000 --fresh
+    cargo sim straggler --seeds 10000 --fresh
     cargo sim model
     cargo museum
 }

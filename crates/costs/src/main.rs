@@ -1,8 +1,8 @@
 //! `cargo costs`: counts what fixed scenarios cost, and fails if a count has risen.
 //!
 //! The simulator counts messages and writes, and `instructions` runs the real binary under
-//! `callgrind`. `functions` counts what the compiler makes. `table` compares the counts with those
-//! in the repository.
+//! `callgrind`. `stragglers` times simulated calls beside a slow machine. `functions` counts what
+//! the compiler makes. `table` compares the counts with those in the repository.
 
 #![expect(clippy::print_stdout, reason = "it prints a report")]
 
@@ -10,6 +10,7 @@ mod callgrind;
 mod cargo;
 mod functions;
 mod instructions;
+mod stragglers;
 mod table;
 
 use std::fs;
@@ -127,5 +128,6 @@ fn simulate() -> Result<Table> {
             }
         }
     }
+    stragglers::measure(&mut table)?;
     Ok(table)
 }

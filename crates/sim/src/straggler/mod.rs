@@ -160,14 +160,18 @@ impl Scene {
 }
 
 impl Comparison {
-    /// Checks that the calls take about as long with the straggler as without it.
-    ///
-    /// # Panics
-    /// If they take much longer.
-    pub fn assert_rule(self) {
+    /// Returns the kind of call that takes much longer with the straggler than without it, if any.
+    #[must_use]
+    pub fn slowed_calls(self) -> Option<&'static str> {
         let limit = |stopped: Duration| stopped * 5 / 4 + Duration::from_millis(5);
-        assert!(self.slow.put <= limit(self.stopped.put), "a slow machine slows the others' puts");
-        assert!(self.slow.get <= limit(self.stopped.get), "a slow machine slows the others' gets");
+        let puts = (self.slow.put > limit(self.stopped.put)).then_some("puts");
+        puts.or((self.slow.get > limit(self.stopped.get)).then_some("gets"))
+    }
+
+    fn assert_rule(self) {
+        if let Some(calls) = self.slowed_calls() {
+            panic!("a slow machine slows the others' {calls}");
+        }
     }
 }
 

@@ -7,4 +7,5 @@ mod model;
 mod rollout;
 mod seeds;
 mod story;
+mod straggler;
 mod takeover;
