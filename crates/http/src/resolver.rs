@@ -6,8 +6,9 @@
 //! Only a successful lookup replaces the addresses of a name. Even "no such name" does not clear
 //! them, because glibc also reports that during an outage of the name servers: it returns the error
 //! of the last source in `nsswitch.conf`. So an address may lead to a machine that is gone, or to
-//! another process. Links and calls verify which node responds, and [`Resolver::failure`] tells the
-//! diagnosis that a name no longer resolves.
+//! another process. Links verify which node responds. HTTP calls verify only the cluster, so the
+//! client stops using a connection once its address no longer belongs to the name.
+//! [`Resolver::failure`] tells the diagnosis that a name no longer resolves.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +38,13 @@ pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a name is still reported as slow after a slow lookup has finished.
 const SLOW_LOOKUP_REPORT_WINDOW: Duration = Duration::from_secs(30);
 
+/// While HTTP calls go to a name whose last lookup has failed, the lookup is repeated this often.
+const FAILED_LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long an address that a name has lost is remembered. This is much longer than a connection
+/// stays idle, so each pooled connection to that address is either used or closed in this time.
+const FORMER_ADDRESS_TTL: Duration = Duration::from_secs(600);
+
 /// Above this many cached names, the resolver evicts those that have not been looked up recently.
 const CACHED_NAMES_MAX: usize = 1024;
 
@@ -60,6 +68,8 @@ type LookupResult = Result<Vec<SocketAddr>, String>;
 struct NameState {
     /// The last successful result. If it is empty, `last_error` has the reason.
     addresses: Vec<SocketAddr>,
+    /// The addresses that only earlier results had, each with the time at which it was replaced.
+    former_addresses: BTreeMap<IpAddr, Instant>,
     /// Why the last lookup failed, or `None` if it succeeded.
     last_error: Option<String>,
     /// When the current lookup began, or `None` if no lookup is running.
@@ -71,7 +81,7 @@ struct NameState {
 }
 
 impl Resolver {
-    const fn with_lookup(look_up: fn(&str) -> LookupResult) -> Self {
+    pub(crate) const fn with_lookup(look_up: fn(&str) -> LookupResult) -> Self {
         Self { names: Mutex::new(BTreeMap::new()), look_up }
     }
 
@@ -130,6 +140,29 @@ impl Resolver {
         Some(error)
     }
 
+    /// Returns the addresses that `host` has recently lost. An open connection to such an address
+    /// may lead to another machine.
+    ///
+    /// If the last lookup has failed, the name is also looked up again in the background. Otherwise
+    /// a process whose connections stay open might never learn the new address.
+    pub(crate) fn former_addresses(&self, host: &str) -> Vec<IpAddr> {
+        let names = self.names();
+        let Some(name) = names.get(host) else { return Vec::new() };
+        let state = name.borrow();
+        let former = state.former_addresses.iter();
+        let recent = former.filter(|(_, lost_at)| lost_at.elapsed() < FORMER_ADDRESS_TTL);
+        let addresses = recent.map(|(address, _)| *address).collect();
+        let is_retry_due =
+            state.last_error.is_some() && !state.was_looked_up_within(FAILED_LOOKUP_RETRY_INTERVAL);
+        // Starting a lookup takes both locks again.
+        drop(state);
+        drop(names);
+        if is_retry_due {
+            self.start_lookup(host);
+        }
+        addresses
+    }
+
     /// Returns the names whose current or recent lookup is slow.
     pub fn slow_names(&self) -> Vec<String> {
         let names = self.names();
@@ -180,11 +213,22 @@ impl NameState {
         self.last_error = match found {
             Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
             Ok(addresses) => {
-                self.addresses = addresses;
+                self.replace_addresses(addresses);
                 None
             }
             Err(text) => Some(text),
         };
+    }
+
+    /// Stores the result of a successful lookup, and remembers the addresses that it lacks.
+    fn replace_addresses(&mut self, addresses: Vec<SocketAddr>) {
+        let now = Instant::now();
+        self.former_addresses.retain(|_, lost_at| now - *lost_at < FORMER_ADDRESS_TTL);
+        self.former_addresses.extend(self.addresses.iter().map(|address| (address.ip(), now)));
+        for address in &addresses {
+            self.former_addresses.remove(&address.ip());
+        }
+        self.addresses = addresses;
     }
 
     /// Returns the error of the last lookup, if callers get older addresses instead of that error.

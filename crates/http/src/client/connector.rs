@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tower_service::Service;
 
 use crate::Address;
-use crate::resolver::RESOLVER;
+use crate::resolver::Resolver;
 use crate::stream::Stream;
 use crate::tls::Tls;
 
@@ -31,6 +31,8 @@ pub(super) struct Connector {
     pub(super) tls: Tls,
     /// Maps a node's address to the address that is dialled instead, if there is one.
     pub(super) alias: Alias,
+    /// Looks up the host that is dialled.
+    pub(super) resolver: &'static Resolver,
     /// The timeout for the TCP connection. With TLS, connecting and the handshake together get
     /// twice this time. The DNS lookup has no timeout.
     pub(super) timeout: Duration,
@@ -46,13 +48,13 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Self { tls, alias, timeout } = self.clone();
+        let Self { tls, alias, resolver, timeout } = self.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default();
             let host = host.trim_start_matches('[').trim_end_matches(']');
             let named = Address::new(host, uri.port_u16().unwrap_or_default());
             let to = alias(&named).unwrap_or(named);
-            let found = RESOLVER.resolve(&to.host, to.port).await?;
+            let found = resolver.resolve(&to.host, to.port).await?;
             let mut tcp = HttpConnector::new_with_resolver(PreResolvedAddresses(found));
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(timeout));

@@ -8,6 +8,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use hyper::header::{
 };
 use hyper::http::uri::{PathAndQuery, Scheme, Uri};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::client::legacy::connect::HttpInfo;
+use hyper_util::client::legacy::connect::{CaptureConnection, HttpInfo, capture_connection};
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
@@ -39,6 +40,7 @@ use super::address::Address;
 use super::body::{self, Body, CollectError};
 use super::duplex::{self, Duplex};
 use super::identity::{self, ClusterId, OtherCluster};
+use super::resolver::{RESOLVER, Resolver};
 use super::shared_ports::SharedPorts;
 use super::tls::{Tls, is_certificate_error, why_refused};
 
@@ -64,6 +66,8 @@ pub struct ClientLimits {
 pub struct HttpClient {
     /// hyper's client, which pools the connections.
     pool: Client<Connector, OutgoingBody>,
+    /// The resolver with which the connections of `pool` were opened.
+    resolver: &'static Resolver,
     /// The current certificates of this process, if it uses TLS.
     tls: Tls,
     /// The maximum length of a response that is read into memory, in bytes.
@@ -111,15 +115,23 @@ impl HttpClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_alias(limits: &ClientLimits, tls: Tls, alias: Alias) -> Self {
+        let timeout = limits.connect_timeout;
+        Self::with_connector(limits, Connector { tls, alias, resolver: &RESOLVER, timeout })
+    }
+
+    fn with_connector(limits: &ClientLimits, connector: Connector) -> Self {
+        let tls = connector.tls.clone();
+        let resolver = connector.resolver;
         let pool = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(limits.idle_timeout)
             .pool_max_idle_per_host(limits.idle_per_node_max)
             // This bounds how much of a proxied response a slow caller can keep in memory.
             .http1_max_buf_size(64 << 10)
-            .build(Connector { alias, tls: tls.clone(), timeout: limits.connect_timeout });
+            .build(connector);
         Self {
             pool,
+            resolver,
             tls,
             answer_bytes_max: limits.answer_bytes_max,
             bearer: Bearer::default(),
@@ -327,6 +339,9 @@ impl HttpClient {
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
         }
+        // Capturing the connection allocates, so it is done only for a host that has moved.
+        let former_addresses = self.resolver.former_addresses(&to.host);
+        let connection = (!former_addresses.is_empty()).then(|| capture_connection(&mut request));
         let response = self.hand_to_pool(request).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
@@ -338,6 +353,9 @@ impl HttpClient {
             };
             Fault { error, is_certificate }
         })?;
+        if let Some(connection) = connection {
+            discard_outdated_connection(&connection, &response, &former_addresses);
+        }
         let Some(cluster) = &self.cluster else { return Ok(response) };
         let is_read = method == Method::GET && !response.status().is_server_error();
         let needs_gossip_check =
@@ -402,6 +420,22 @@ impl HttpClient {
 #[derive(Default, Deserialize)]
 struct GossipClusterName {
     cluster: Option<String>,
+}
+
+/// Keeps the pool from reusing `connection` if `response` came from one of the `former_addresses`
+/// of the host. Another machine of the cluster may have that address now. Its responses look valid,
+/// so the connection would otherwise stay in use for as long as calls continue.
+fn discard_outdated_connection(
+    connection: &CaptureConnection,
+    response: &Response<Incoming>,
+    former_addresses: &[IpAddr],
+) {
+    let remote = response.extensions().get::<HttpInfo>().map(HttpInfo::remote_addr);
+    if remote.is_some_and(|remote| former_addresses.contains(&remote.ip()))
+        && let Some(connected) = &*connection.connection_metadata()
+    {
+        connected.poison();
+    }
 }
 
 fn build_uri(scheme: Scheme, to: &Address, path: &str) -> Option<Uri> {

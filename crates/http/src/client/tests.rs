@@ -1,6 +1,7 @@
 //! Tests the client against servers on the loopback interface.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use http_body_util::BodyExt;
 use hyper::header::EXPECT;
@@ -63,12 +64,56 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
     let mut connector = Connector {
         alias: Arc::new(|_| None),
         tls: Tls::default(),
+        resolver: &RESOLVER,
         // Every lookup takes longer than this, so the test fails if the timeout covers the lookup.
         timeout: Duration::ZERO,
     };
     let to = Address::new("localhost", server.address.port);
     drop(with_timeout(connector.call(build_uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
     server.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_is_not_reused_after_its_host_has_moved() {
+    /// The last byte of the host's loopback address, or 0 while the name does not exist.
+    static LAST_BYTE: AtomicU8 = AtomicU8::new(1);
+    static MOVING: Resolver = Resolver::with_lookup(|_| match LAST_BYTE.load(Ordering::Relaxed) {
+        0 => Err("no such name".to_owned()),
+        byte => Ok(vec![([127, 0, 0, byte], 0).into()]),
+    });
+    let named =
+        |name: &'static str| FnService(move |_| async move { Response::new(Body::full(name)) });
+    let old = Server::start(named("old")).await;
+    let listener = crate::bind(&Address::new("127.0.0.2", old.address.port)).await.unwrap();
+    let new = Server::start_on(listener, || crate::fixture::LIMITS, named("new"));
+    let connector = Connector {
+        alias: Arc::new(|_| None),
+        tls: Tls::default(),
+        resolver: &MOVING,
+        timeout: TIMEOUT,
+    };
+    let client = HttpClient::with_connector(&LIMITS, connector);
+    let to = Address::new("m2.test", old.address.port);
+    let call = async || {
+        // Give the previous connection time to return to the idle pool.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let response = client.open(&to, "/", Request::default()).await.map_err(|it| it.error);
+        let response = response.unwrap();
+        let local = response.extensions().get::<HttpInfo>().unwrap().local_addr();
+        (response.into_body().collect().await.unwrap().to_bytes(), local)
+    };
+
+    // The name disappears, and another machine responds at the address that is kept.
+    MOVING.resolve(&to.host, 0).await.unwrap();
+    LAST_BYTE.store(0, Ordering::Relaxed);
+    assert_eq!(call().await.0, "old");
+    LAST_BYTE.store(2, Ordering::Relaxed);
+
+    with_timeout(async { while call().await.0 == "old" {} }).await;
+    assert_eq!(call().await, call().await, "the connection to the new address is reused");
+    drop(client);
+    old.stop().await;
+    new.stop().await;
 }
 
 #[tokio::test]
