@@ -11,6 +11,11 @@
 //!
 //! Versions and ages are varints, in the order of the ids. JSON never begins with the byte 0.
 //!
+//! The tombstones of forgotten nodes are left out. A process loses them when it restarts and never
+//! gets them again, so baselines with tombstones could differ for good. A tombstone in a digest
+//! only keeps the receiver from sending the record of that node, and a receiver with the same
+//! baseline has no such record.
+//!
 //! The receiver expands an abbreviated message into an ordinary one, so abbreviation changes
 //! neither when nodes gossip nor what they learn. A receiver with news replies in full. A receiver
 //! that does not know the hash refuses the request, and the sender repeats it in full at once.
@@ -60,7 +65,7 @@ pub struct Abbreviator<Peer> {
 struct Baseline {
     cluster: Option<String>,
     leader: Option<LeaderHint>,
-    /// Only the ids, the incarnations and the metadata versions in this digest count.
+    /// Only the ids, the incarnations and the metadata versions of its known nodes count.
     digest: Digest,
     hash: u64,
 }
@@ -266,24 +271,30 @@ impl<'m> Summary<'m> {
         Some(Self { cluster: reply.cluster.as_deref(), leader: reply.leader, digest })
     }
 
-    /// Returns the id, the incarnation and the metadata version of each node.
+    /// Returns the id, the incarnation and the metadata version of each known node.
     fn lines_without_heartbeats(self) -> impl Iterator<Item = [u64; 3]> {
-        let lines = self.digest.iter();
-        lines.map(|(id, line)| [u64::from(*id), line.incarnation, line.metadata_version])
+        let lines = known_lines(self.digest);
+        lines.map(|(id, line)| [u64::from(id), line.incarnation, line.metadata_version])
     }
 }
 
+/// Returns the lines of `digest` that are not tombstones.
+fn known_lines(digest: &Digest) -> impl Iterator<Item = (u8, DigestLine)> {
+    digest.iter().filter(|(_, line)| !line.is_tombstone()).map(|(id, line)| (*id, *line))
+}
+
 fn write_heartbeats(digest: &Digest, body: &mut Vec<u8>) {
-    for line in digest.values() {
+    for (_, line) in known_lines(digest) {
         encode_varint(line.version, body);
         encode_varint(line.age_ms, body);
     }
 }
 
-/// Returns the digest `baseline` with the versions and ages in `bytes`, or `None` unless `bytes`
-/// has exactly one version and one age for each node.
+/// Returns the known nodes of `baseline` with the versions and ages in `bytes`, or `None` unless
+/// `bytes` has exactly one version and one age for each of these nodes.
 fn read_heartbeats(baseline: &Digest, mut bytes: &[u8]) -> Option<Digest> {
     let mut digest = baseline.clone();
+    digest.retain(|_, line| !line.is_tombstone());
     for DigestLine { version, age_ms, .. } in digest.values_mut() {
         *version = decode_varint(&mut bytes).ok()?;
         *age_ms = decode_varint(&mut bytes).ok()?;

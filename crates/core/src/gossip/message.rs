@@ -124,8 +124,21 @@ pub struct DigestLine {
     pub version: u64,
     /// The heartbeat counter at which the node last changed its metadata, in this incarnation.
     pub metadata_version: u64,
-    /// Milliseconds since the sender last got news of this node.
+    /// Milliseconds since the sender last got news of this node. This is [`NUMBER_MAX`] if the
+    /// sender has forgotten the node.
     pub age_ms: u64,
+}
+
+impl DigestLine {
+    /// Returns the line for a node that was forgotten at `incarnation` and `version`.
+    pub(super) const fn tombstone(incarnation: u64, version: u64) -> Self {
+        Self { incarnation, version, metadata_version: version, age_ms: NUMBER_MAX }
+    }
+
+    /// Returns whether the sender has forgotten the node.
+    pub(super) const fn is_tombstone(&self) -> bool {
+        self.age_ms == NUMBER_MAX
+    }
 }
 
 impl From<[u64; 4]> for DigestLine {

@@ -302,7 +302,7 @@ impl Gossip {
             return;
         }
         let mut request = self.base_request();
-        request.digest = Some(self.table.digest(now, &self.config));
+        request.digest = Some(self.table.digest(now));
         for to in targets {
             let mut request = request.clone();
             // The record saves a second request if the receiver lacks it. Within a process, that
@@ -361,7 +361,7 @@ impl Gossip {
             ..GossipReply::default()
         };
         if let Some(digest) = &message.digest {
-            reply.digest = Some(self.table.digest(now, &self.config));
+            reply.digest = Some(self.table.digest(now));
             reply.delta =
                 self.table.records_missing_from(digest, now, self.config.records_bytes_max);
         }

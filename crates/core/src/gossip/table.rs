@@ -312,10 +312,9 @@ impl NodeTable {
 
     /// Returns the gossip digest: the latest known version of each node. It includes removed
     /// (forgotten) nodes, so that other nodes do not send their records again.
-    pub(super) fn digest(&self, now: Instant, config: &GossipConfig) -> Digest {
+    pub(super) fn digest(&self, now: Instant) -> Digest {
         let forgotten = self.tombstones.iter().map(|(id, (incarnation, version))| {
-            let age_ms = millis(config.forget_after);
-            (id.get(), DigestLine::from([*incarnation, *version, *version, age_ms]))
+            (id.get(), DigestLine::tombstone(*incarnation, *version))
         });
         let known = self.entries.iter().filter_map(|(id, entry)| {
             self.time_since_heartbeat(entry, now).map(|age| (id.get(), entry.to_digest_line(age)))

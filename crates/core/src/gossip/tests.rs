@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::abbreviation::{Abbreviator, expand_reply};
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -331,6 +332,38 @@ fn old_gossip_does_not_bring_back_a_forgotten_node_but_a_restart_does() {
     assert_eq!(tell(&mut gossip, 21, gossip_about_50(1, 5)), []);
     assert_eq!(tell(&mut gossip, 21, gossip_about_50(0, 9)), []);
     assert!(matches!(tell(&mut gossip, 22, gossip_about_50(2, 1))[..], [Event::Joined { .. }]));
+}
+
+#[test]
+fn gossip_is_abbreviated_although_only_one_side_has_a_tombstone() {
+    let mut gossip = single_node();
+    gossip.config.forget_after = Duration::from_secs(10);
+    tell(&mut gossip, 0, message(BTreeMap::from([("50", record("learner", "l50", 5))])));
+    gossip.tick(at(20), &mut Vec::new());
+    let with_tombstone = gossip.table.digest(at(20));
+    let mut restarted = with_tombstone.clone();
+    restarted.remove(&50).unwrap();
+
+    for (sent, replied) in [(&with_tombstone, &restarted), (&restarted, &with_tombstone)] {
+        let request = GossipMessage {
+            digest: Some(sent.clone()),
+            process: Some(7),
+            ..message(BTreeMap::new())
+        };
+        let reply = GossipReply { digest: Some(replied.clone()), ..GossipReply::default() };
+        let mut caller = Abbreviator::default();
+        let mut peer = Abbreviator::<u8>::default();
+        assert_eq!(caller.abbreviate_request(at(20), &2, &request), None);
+        assert_eq!(peer.abbreviate_reply(at(20), None, &reply), None);
+        caller.on_full_reply(at(20), 2, &reply);
+
+        let body = caller.abbreviate_request(at(23), &2, &request).unwrap();
+        let (received, hash) = peer.expand_request(&body).unwrap();
+        let reply_body = peer.abbreviate_reply(at(23), Some(hash), &reply).unwrap();
+
+        assert_eq!(received.digest.unwrap(), restarted);
+        assert_eq!(expand_reply(&request, &reply_body).unwrap().digest.unwrap(), restarted);
+    }
 }
 
 #[test]
