@@ -97,7 +97,7 @@ impl RecentSyncs {
     /// Fewer syncs have no median, because they may be outliers.
     const COUNT_MIN: usize = 3;
 
-    /// Older syncs are ignored.
+    /// Older syncs are ignored, unless the disk is so slow that too few syncs fit into this time.
     const AGE_MAX: Duration = Duration::from_secs(15);
 
     fn push(&mut self, ended_at: Instant, took: Duration) {
@@ -109,7 +109,11 @@ impl RecentSyncs {
 
     /// Returns the median duration. Of an even number, that is the shorter of the middle two.
     fn median(&self, now: Instant) -> Option<Duration> {
-        let recent = self.0.iter().filter(|(ended_at, _)| now - *ended_at < Self::AGE_MAX);
+        // The limit is the same for all syncs. If each slow sync were kept longer than the fast
+        // syncs after it, a disk that has recovered would seem slow again when those expire.
+        let (_, last_duration) = *self.0.back()?;
+        let age_max = Self::AGE_MAX + last_duration * u32::try_from(Self::COUNT_MIN).ok()?;
+        let recent = self.0.iter().filter(|(ended_at, _)| now - *ended_at < age_max);
         let mut durations: Vec<Duration> = recent.map(|(_, took)| *took).collect();
         if durations.len() < Self::COUNT_MIN {
             return None;
@@ -184,6 +188,23 @@ mod tests {
         assert_eq!(median_ms_after(&[300; 4]), Some(1));
         assert_eq!(median_ms_after(&[300]), Some(300));
         assert_eq!(median_ms_after(&[2; 5]), Some(2));
-        assert_eq!(syncs.median(now + RecentSyncs::AGE_MAX), None);
+        assert_eq!(syncs.median(now + RecentSyncs::AGE_MAX + Duration::from_secs(1)), None);
+    }
+
+    #[test]
+    fn syncs_that_take_many_seconds_have_a_median_until_the_disk_recovers() {
+        let pause = Duration::from_secs(1);
+        for took in [6500, 8000, 9900].map(Duration::from_millis) {
+            let mut syncs = RecentSyncs::default();
+            let mut now = Instant::now();
+            for _ in 0..RecentSyncs::COUNT_MIN {
+                syncs.push(now, took);
+                now += pause + took;
+            }
+            assert_eq!(syncs.median(now), Some(took), "just before the next sync ends");
+
+            syncs.push(now, Duration::from_millis(1));
+            assert_eq!(syncs.median(now + pause), None);
+        }
     }
 }
