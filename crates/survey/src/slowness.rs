@@ -12,6 +12,10 @@ pub struct Stalls {
     pub timer_delay_us: u64,
     /// The CPU time that the process has used meanwhile, in percent of one core.
     pub cpu_percent: u64,
+    /// How often a timer has fired at least a second late. This covers the whole last minute.
+    pub pauses: usize,
+    /// The mean delay of the timers that `pauses` counts.
+    pub pause_mean_ms: u64,
 }
 
 /// How often the CPU limit of its cgroup has stopped a process in about the last ten seconds.

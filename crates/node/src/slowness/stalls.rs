@@ -13,9 +13,22 @@ const WINDOW_TICKS: usize = 12;
 /// snapshot of a virtual machine, does not count as stalling.
 const IGNORED_DELAYS: usize = 2;
 
-/// The last ticks of the process, oldest first.
+/// A tick that is at least this late counts as a pause of the process. Waiting for a core on a busy
+/// computer causes much shorter delays.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// How long a pause is remembered.
+const PAUSE_WINDOW: Duration = Duration::from_secs(60);
+
+/// The recent ticks of the process.
 #[derive(Debug, Default)]
-pub(super) struct StallWindow(VecDeque<Tick>);
+pub(super) struct StallWindow {
+    /// The last ticks, oldest first.
+    ticks: VecDeque<Tick>,
+    /// The ticks that ended a pause. However long a pause is, it delays only one tick, so the mean
+    /// delay of `ticks` does not show a process that freezes every few seconds.
+    pauses: Vec<Tick>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Tick {
@@ -28,31 +41,44 @@ struct Tick {
 
 impl StallWindow {
     pub(super) fn observe(&mut self, fired_at: Instant, delay: Duration, cpu_time: Duration) {
-        if self.0.len() == WINDOW_TICKS {
-            self.0.pop_front();
+        if self.ticks.len() == WINDOW_TICKS {
+            self.ticks.pop_front();
         }
-        self.0.push_back(Tick { fired_at, delay, cpu_time });
+        let tick = Tick { fired_at, delay, cpu_time };
+        self.ticks.push_back(tick);
+        self.pauses.retain(|pause| fired_at.duration_since(pause.fired_at) < PAUSE_WINDOW);
+        if delay >= PAUSE_MIN {
+            self.pauses.push(tick);
+        }
     }
 
     pub(super) fn summary(&self) -> Stalls {
         Stalls {
             timer_delay_us: self.mean_delay().as_micros().try_into().unwrap_or(u64::MAX),
             cpu_percent: self.cpu_percent().unwrap_or(0),
+            pauses: self.pauses.len(),
+            pause_mean_ms: self.mean_pause_ms().unwrap_or(0),
         }
     }
 
     /// Returns the mean without the longest delays. Until the window is full, the missing ticks
     /// count as punctual.
     fn mean_delay(&self) -> Duration {
-        let mut delays: Vec<Duration> = self.0.iter().map(|tick| tick.delay).collect();
+        let mut delays: Vec<Duration> = self.ticks.iter().map(|tick| tick.delay).collect();
         delays.sort_unstable();
         let sum: Duration = delays.iter().rev().skip(IGNORED_DELAYS).sum();
         sum / u32::try_from(WINDOW_TICKS - IGNORED_DELAYS).unwrap_or(u32::MAX)
     }
 
+    fn mean_pause_ms(&self) -> Option<u64> {
+        let sum: Duration = self.pauses.iter().map(|pause| pause.delay).sum();
+        let mean = sum.checked_div(self.pauses.len().try_into().ok()?)?;
+        mean.as_millis().try_into().ok()
+    }
+
     fn cpu_percent(&self) -> Option<u64> {
-        let first = self.0.front()?;
-        let last = self.0.back()?;
+        let first = self.ticks.front()?;
+        let last = self.ticks.back()?;
         let used = last.cpu_time.saturating_sub(first.cpu_time);
         let elapsed = last.fired_at.duration_since(first.fired_at);
         (100 * used.as_micros()).checked_div(elapsed.as_micros())?.try_into().ok()
@@ -67,9 +93,19 @@ mod tests {
     fn only_repeated_delays_count_and_they_leave_the_window() {
         assert_eq!(summary_after(&[]), Stalls::default());
         assert_eq!(summary_after(&[0, 9000, 0, 0, 700, 0]).timer_delay_us, 0);
-        assert_eq!(summary_after(&[40; 30]), Stalls { timer_delay_us: 40_000, cpu_percent: 10 });
+        let steady = Stalls { timer_delay_us: 40_000, cpu_percent: 10, ..Stalls::default() };
+        assert_eq!(summary_after(&[40; 30]), steady);
         assert_eq!(summary_after(&[0, 0, 500].repeat(4)).timer_delay_us, 100_000);
         assert_eq!(summary_after(&[[900; 10], [0; 10]].concat()).timer_delay_us, 0);
+    }
+
+    #[test]
+    fn pauses_of_a_second_or_more_are_counted_for_a_minute() {
+        let freezes = [2500, 0, 0, 0, 0, 0, 0, 0, 0, 0].repeat(3);
+        let Stalls { timer_delay_us, pauses, pause_mean_ms, .. } = summary_after(&freezes);
+        assert_eq!((timer_delay_us, pauses, pause_mean_ms), (0, 3, 2500));
+        assert_eq!(summary_after(&[freezes, vec![0; 31]].concat()).pauses, 2);
+        assert_eq!(summary_after(&[999; 30]).pauses, 0);
     }
 
     /// Returns the summary of a process that uses a tenth of a core, with one tick a second.

@@ -43,6 +43,10 @@ const STALL_TIMER_DELAY_MS: u64 = 20;
 /// The timers of a process that gets this percentage of a core are late because of its own load.
 const BUSY_CPU_PERCENT: u64 = 25;
 
+/// A process also stalls if it has paused this often within a minute, however busy it is. One or
+/// two pauses may be due to a snapshot or a migration of a virtual machine.
+const PAUSES_MIN: usize = 3;
+
 /// A process also stalls if its CPU limit stops it in at least this percentage of the periods.
 const THROTTLED_PERCENT_MIN: u64 = 50;
 
@@ -137,7 +141,7 @@ impl ClusterView<'_> {
     fn stall_finding(
         &self,
         name: &str,
-        Stalls { timer_delay_us, cpu_percent }: Stalls,
+        Stalls { timer_delay_us, cpu_percent, pauses, pause_mean_ms }: Stalls,
         throttling: Option<Throttling>,
     ) -> Option<Finding> {
         let ms = timer_delay_us / 1000;
@@ -158,6 +162,21 @@ impl ClusterView<'_> {
                 "Look for other busy processes, for swapping, for an overloaded hypervisor, and \
                  for a CPU limit that it shares with other processes.",
             ),
+            None if pauses >= PAUSES_MIN => {
+                let text = format!(
+                    "{name} stalls: it has paused {pauses} times in the last minute, and its \
+                     timers then fired {pause_mean_ms} ms late."
+                );
+                let advice = "Look for swapping, for an overloaded hypervisor, and for snapshots \
+                              or other tools that freeze the process.";
+                return Some(self.warning(
+                    PROCESS_STALLS_KIND,
+                    &[name],
+                    text,
+                    advice,
+                    pause_mean_ms,
+                ));
+            }
             None => return None,
         };
         let text = format!("{name} stalls: its timers fire {ms} ms late, and {cause}.");

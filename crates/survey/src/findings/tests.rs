@@ -751,7 +751,7 @@ fn late_timers_are_a_stall_unless_the_process_is_busy() {
     let found = |timer_delay_us, cpu_percent| {
         let mut nodes = healthy();
         for node in nodes.iter_mut().filter(|node| node.target.name.ends_with('2')) {
-            let stalls = Stalls { timer_delay_us, cpu_percent };
+            let stalls = Stalls { timer_delay_us, cpu_percent, ..Stalls::default() };
             node.result.as_mut().unwrap().state.stalls = Some(stalls);
         }
         found_on_machines(&nodes)
@@ -763,11 +763,28 @@ fn late_timers_are_a_stall_unless_the_process_is_busy() {
 }
 
 #[test]
+fn three_pauses_in_a_minute_are_a_stall() {
+    let pausing = |pauses| {
+        with(healthy(), "client1", |node| {
+            let stalls =
+                Stalls { timer_delay_us: 900, cpu_percent: 40, pauses, pause_mean_ms: 2500 };
+            node.result.as_mut().unwrap().state.stalls = Some(stalls);
+        })
+    };
+    assert_eq!(found(&pausing(2)), []);
+    let finding = only(&pausing(3));
+    let text = "client1 stalls: it has paused 3 times in the last minute, and its timers then \
+                fired 2500 ms late.";
+    assert_eq!((finding.text.as_str(), finding.value), (text, Some(2500)));
+}
+
+#[test]
 fn a_low_cpu_limit_that_is_reached_in_most_periods_is_a_stall() {
     let limited = |limit_percent, throttled_percent| {
         with(healthy(), "client1", |node| {
             let state = &mut node.result.as_mut().unwrap().state;
-            state.stalls = Some(Stalls { timer_delay_us: 7000, cpu_percent: 9 });
+            state.stalls =
+                Some(Stalls { timer_delay_us: 7000, cpu_percent: 9, ..Stalls::default() });
             state.throttling = Some(Throttling { limit_percent, throttled_percent });
         })
     };
