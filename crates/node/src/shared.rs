@@ -141,6 +141,8 @@ pub struct Shared {
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     last_heard_at: Instant,
+    /// How many changes of leader this node has counted, up to and including this ballot.
+    pub change_count: u64,
 }
 
 /// The inboxes of this node's proposer, and of its gateway, which forwards callers' requests to the
@@ -268,8 +270,9 @@ impl Shared {
     /// Records that the proposer with `ballot` is leading. This is only a hint, for gossip and for
     /// display.
     ///
-    /// Only a ballot of another proposer counts as a change of leader. A leader also takes a new
-    /// ballot to help a learner that lags behind, or to change the members.
+    /// A higher ballot counts as a change of leader if it belongs to another proposer, if the
+    /// proposer has restarted, or if this node has had no leader meanwhile. Otherwise the leader
+    /// has taken a new ballot to help a learner that lags behind, or to change the members.
     pub fn see_leader(&self, ballot: Ballot) {
         let last_heard_at = self.clock.now();
         self.leader.send_if_modified(|leader| {
@@ -277,12 +280,32 @@ impl Shared {
             if Some(ballot) < known {
                 return false;
             }
-            if known.is_none_or(|known| known.proposer != ballot.proposer) {
+            let mut change_count = leader.map_or(0, |seen| seen.change_count);
+            if leader.is_none_or(|seen| self.is_change_of_leader(seen, ballot, last_heard_at)) {
                 self.metrics.leader_change();
+                change_count += 1;
             }
-            *leader = Some(SeenLeader { ballot, last_heard_at });
+            *leader = Some(SeenLeader { ballot, last_heard_at, change_count });
             Some(ballot) > known
         });
+    }
+
+    /// Returns whether `ballot` ends the leadership `seen`, rather than continuing it.
+    fn is_change_of_leader(&self, seen: SeenLeader, ballot: Ballot, now: Instant) -> bool {
+        if ballot == seen.ballot {
+            return false;
+        }
+        // One election timeout of silence would not show an outage. A leader that takes a new
+        // ballot is silent for two round trips and a sync, which can take longer on a slow link.
+        ballot.proposer != seen.ballot.proposer
+            || ballot.incarnation != seen.ballot.incarnation
+            || now.since(seen.last_heard_at) >= self.leader_expiry()
+    }
+
+    /// Returns the silence after which a leader is no longer reported.
+    fn leader_expiry(&self) -> Duration {
+        Duration::from_millis(self.config().election.timeout_ms)
+            * ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES
     }
 
     /// The highest ballot that was seen leading, even if that was long ago.
@@ -295,9 +318,8 @@ impl Shared {
     /// can be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
-        let SeenLeader { ballot, last_heard_at: at } = (*self.leader.borrow())?;
-        let timeout = Duration::from_millis(self.config().election.timeout_ms)
-            * ELECTION_TIMEOUTS_BEFORE_LEADER_EXPIRES;
+        let SeenLeader { ballot, last_heard_at: at, .. } = (*self.leader.borrow())?;
+        let timeout = self.leader_expiry();
         let leader = ballot.proposer.node();
         let can_be_reached = leader == self.me.id
             || self.peers.is_up(leader)
@@ -416,17 +438,13 @@ mod tests {
     use super::*;
     use crate::start::PreparedNode;
 
+    /// An election timeout with which no leader expires during a test.
+    const LONG_TIMEOUT_MS: u64 = 60_000;
+
     #[tokio::test]
     async fn a_new_ballot_of_the_same_leader_is_not_a_change_of_leader() {
-        let shared = prepared_node().shared;
-        let changes_after = |round, proposer| {
-            let proposer = ProposerId(NodeId::new(proposer).unwrap());
-            shared.see_leader(Ballot { round, proposer, incarnation: Incarnation(1) });
-            let text = shared.metrics.text();
-            let value =
-                |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
-            text.lines().find_map(value)
-        };
+        let shared = prepared_node(LONG_TIMEOUT_MS).shared;
+        let changes_after = |round, proposer| see_and_count(&shared, ballot(round, proposer));
         assert_eq!(changes_after(1, 1), Some(1));
         assert_eq!(changes_after(2, 1), Some(1), "the leader repeats phase 1 for a learner");
         assert_eq!(shared.leader_seen().unwrap().round, 2);
@@ -435,9 +453,41 @@ mod tests {
         assert_eq!(changes_after(4, 1), Some(3));
     }
 
-    fn prepared_node() -> PreparedNode {
+    #[tokio::test]
+    async fn the_election_of_a_restarted_leader_is_a_change_of_leader() {
+        let shared = prepared_node(LONG_TIMEOUT_MS).shared;
+        assert_eq!(see_and_count(&shared, ballot(1, 1)), Some(1));
+        let restarted = Ballot { incarnation: Incarnation(2), ..ballot(2, 1) };
+        assert_eq!(see_and_count(&shared, restarted), Some(2));
+    }
+
+    #[tokio::test]
+    async fn the_election_of_an_expired_leader_is_a_change_of_leader() {
+        let shared = prepared_node(10).shared;
+        assert_eq!(see_and_count(&shared, ballot(1, 1)), Some(1));
+        tokio::time::sleep(shared.leader_expiry()).await;
+        assert_eq!(see_and_count(&shared, ballot(1, 1)), Some(1), "there was no election");
+        tokio::time::sleep(shared.leader_expiry()).await;
+        assert_eq!(see_and_count(&shared, ballot(2, 1)), Some(2));
+        assert_eq!(shared.leader_changes().borrow().unwrap().change_count, 2);
+    }
+
+    fn ballot(round: u64, proposer: u64) -> Ballot {
+        let proposer = ProposerId(NodeId::new(proposer).unwrap());
+        Ballot { round, proposer, incarnation: Incarnation(1) }
+    }
+
+    /// Reports that `ballot` is leading, and returns the metric of the leader changes.
+    fn see_and_count(shared: &Shared, ballot: Ballot) -> Option<u64> {
+        shared.see_leader(ballot);
+        let value = |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
+        shared.metrics.text().lines().find_map(value)
+    }
+
+    fn prepared_node(election_timeout_ms: u64) -> PreparedNode {
         let path = testkit::documents::path("config/cluster.yaml");
-        let config = Config::load(&path, &Env::new()).unwrap();
+        let mut config = Config::load(&path, &Env::new()).unwrap();
+        config.election.timeout_ms = election_timeout_ms;
         let me = config.named("client1").unwrap().clone();
         let neighbours = Arc::new(Neighbours::new(BTreeSet::from([me.id])));
         let failed = Failure { to: mpsc::channel(1).0, node: None };

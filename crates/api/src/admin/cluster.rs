@@ -9,7 +9,7 @@ use hyper::{Request, Response};
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::gossip::{NodeStatus, State, View};
 use paxosd_core::types::locks::Mutex;
-use paxosd_core::types::{Instant, NodeId, ProposerId};
+use paxosd_core::types::{Instant, NodeId};
 use paxosd_http::{Address, Body, Query, sse};
 use paxosd_node::advertised::client_urls;
 use paxosd_node::clock::rfc3339;
@@ -52,13 +52,16 @@ struct RecentChanges {
     restarts: BTreeMap<NodeId, (u64, VecDeque<Instant>)>,
     /// The times at which the leader changed, oldest first.
     leader_changes: VecDeque<Instant>,
-    last_leader: Option<ProposerId>,
+    /// The node's total number of leader changes, when it was last observed.
+    leader_change_count: u64,
 }
 
 impl RecentChanges {
-    /// Records a change of leader, unless `leader` has only taken a new ballot.
-    fn observe_leader(&mut self, now: Instant, leader: ProposerId) {
-        if self.last_leader.replace(leader) != Some(leader) {
+    /// Records a change of leader if the node's total number of changes has risen. That number
+    /// stays the same if the leader has only taken a new ballot.
+    fn observe_leader(&mut self, now: Instant, change_count: u64) {
+        if change_count > self.leader_change_count {
+            self.leader_change_count = change_count;
             push_time_dropping_oldest(&mut self.leader_changes, now);
         }
     }
@@ -133,9 +136,8 @@ async fn record_restarts_and_leader_changes(
     loop {
         tokio::select! {
             Ok(()) = leader.changed() => {
-                if let Some(ballot) = shared.leader_seen() {
-                    recent_changes.lock().observe_leader(shared.clock.now(), ballot.proposer);
-                }
+                let change_count = leader.borrow_and_update().map_or(0, |seen| seen.change_count);
+                recent_changes.lock().observe_leader(shared.clock.now(), change_count);
             }
             () = sleep(RESTART_POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
@@ -299,11 +301,11 @@ mod tests {
     }
 
     #[test]
-    fn only_another_proposer_counts_as_a_change_of_leader() {
+    fn only_the_ballots_that_the_node_has_counted_are_changes_of_leader() {
         let mut recent_changes = RecentChanges::default();
         let now = Instant::from_nanos(0);
-        for leader in [1, 1, 1, 2, 2, 1] {
-            recent_changes.observe_leader(now, ProposerId(NodeId::new(leader).unwrap()));
+        for change_count in [1, 1, 1, 2, 2, 3] {
+            recent_changes.observe_leader(now, change_count);
         }
         assert_eq!(recent_changes.recent_counts(now).1, 3);
     }
