@@ -97,31 +97,45 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Violation> {
 /// Runs the seeds from `base` on, on every core. `on_failure` hears of each violation at once.
 pub fn run_many(base: u64, seeds: u64, mut on_failure: impl FnMut(u64, &Violation)) -> Summary {
     let began = Instant::now();
+    let mut reports = Vec::new();
+    on_all_cores(
+        seeds,
+        |nth| run(base.wrapping_add(nth), false),
+        |report| {
+            if let Some(violation) = &report.violation {
+                on_failure(report.plan.seed, violation);
+            }
+            reports.push(report);
+        },
+    );
+    summarise(reports, began.elapsed())
+}
+
+/// Calls `work` with each number below `count`, on all cores. Passes each result to `on_result` as
+/// soon as it is ready.
+pub(crate) fn on_all_cores<T: Send>(
+    count: u64,
+    work: impl Fn(u64) -> T + Sync,
+    on_result: impl FnMut(T),
+) {
     let next = AtomicU64::new(0);
     let threads = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let (sender, receiver) = mpsc::channel();
-    let mut reports = Vec::new();
     thread::scope(|scope| {
         for _ in 0..threads {
-            let (sender, next) = (sender.clone(), &next);
+            let (sender, next, work) = (sender.clone(), &next, &work);
             scope.spawn(move || {
                 loop {
                     let nth = next.fetch_add(1, Ordering::Relaxed);
-                    if nth >= seeds || sender.send(run(base.wrapping_add(nth), false)).is_err() {
+                    if nth >= count || sender.send(work(nth)).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(sender);
-        for report in receiver {
-            if let Some(violation) = &report.violation {
-                on_failure(report.plan.seed, violation);
-            }
-            reports.push(report);
-        }
+        receiver.into_iter().for_each(on_result);
     });
-    summarise(reports, began.elapsed())
 }
 
 fn summarise(reports: Vec<Report>, took: Duration) -> Summary {

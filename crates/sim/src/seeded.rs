@@ -25,22 +25,23 @@ pub struct Run {
 /// The result of many seeds.
 #[derive(Debug, Default)]
 pub struct Summary {
-    /// The seeds that have broken a rule, in the order in which they ran.
+    /// The seeds that have broken a rule, from the first seed on.
     pub failures: Vec<(u64, Violation)>,
     /// What has happened in all runs together.
     pub coverage: Coverage,
 }
 
-/// Runs `seeds` seeds of `model`, beginning with `from`.
+/// Runs `seeds` seeds of `model` on all cores, beginning with `from`.
 #[must_use]
 pub fn run_many(model: Model, from: u64, seeds: u64) -> Summary {
     let mut summary = Summary::default();
-    for seed in (0..seeds).map(|nth| from.wrapping_add(nth)) {
-        let Run { violation, coverage, .. } = model(seed, false);
+    let run = |nth| (from.wrapping_add(nth), model(from.wrapping_add(nth), false));
+    crate::runner::on_all_cores(seeds, run, |(seed, Run { violation, coverage, .. })| {
         summary.failures.extend(violation.map(|violation| (seed, violation)));
         for (kind, count) in coverage {
             *summary.coverage.entry(kind).or_default() += count;
         }
-    }
+    });
+    summary.failures.sort_by_key(|(seed, _)| seed.wrapping_sub(from));
     summary
 }

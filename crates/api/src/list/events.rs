@@ -117,15 +117,22 @@ impl ListService {
                 sleep(self.learners.hedge_delay(params.is_linearizable).min(params.timeout)).await;
                 forwarded.as_mut().await
             };
-            let start = tokio::select! {
+            let mut start = pin!(local.start_of_response(&params));
+            let (start, forwarding_failure) = tokio::select! {
                 biased;
-                start = local.start_of_response(&params) => start,
-                response = hedge => return response,
+                start = &mut start => (start, None),
+                response = hedge => match response {
+                    Ok(response) => return Ok(response),
+                    Err(failure) => (start.await, Some(failure)),
+                },
             };
             if let Ok(start) = start
                 && let Ok(response) = local.serve_events(&params, start).await
             {
                 return Ok(with_served_by_header(name, response));
+            }
+            if let Some(failure) = forwarding_failure {
+                return Err(failure);
             }
         }
         forwarded.await
@@ -142,8 +149,10 @@ impl ListService {
         }
         let is_linearizable = params.is_linearizable;
         let timeout = params.timeout + params.remaining_wait();
+        // The local learner has been slow or has failed, so ask it last.
+        let retry = UseHttp { slow: self.learners.local().map(|(id, _)| id) };
         let (learner, response) =
-            self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout).await?;
+            self.learners.forward(retry, &path, is_linearizable, timeout).await?;
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }

@@ -38,8 +38,8 @@ const TIES_TO_FORGET_WINS: u8 = 3;
 /// comparisons in a row.
 const LOSSES_TO_BE_SLOW: u8 = 3;
 
-/// If the first learner changes twice within this time, the node's own reads are the likely cause
-/// of the difference, and would slow any learner that serves them.
+/// If a learner becomes slow within this time after it became the first, the node's own reads are
+/// the likely cause, and would slow any learner that serves them.
 const QUICK_CHANGE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// For how long a difference that the node's own reads seem to cause is ignored.
@@ -79,8 +79,8 @@ pub struct Ranking {
     /// The learner that has last taken over the first place. Until one does, the order by id
     /// spreads the client nodes over the learners.
     chosen: Option<LearnerId>,
-    /// When `chosen` took over.
-    chosen_at: Option<Instant>,
+    /// When `chosen` took over, and how long its read took then, without this node's load.
+    takeover: Option<(Instant, Duration)>,
     /// The records of the learners in the last comparison, except for the first learner.
     records: BTreeMap<LearnerId, Record>,
     /// A difference between learners that is ignored until the given time, because it has followed
@@ -223,14 +223,15 @@ impl Ranking {
 
     /// Makes `winner` the first learner in place of `first`.
     fn take_over(&mut self, now: Instant, first: &Timing, winner: &Timing) {
-        if self.chosen_at.is_some_and(|at| now.since(at) < QUICK_CHANGE_INTERVAL)
-            && let (Some(slow), Some(fast)) = (first.took, winner.took)
+        if let Some((at, unloaded)) = self.takeover
+            && now.since(at) < QUICK_CHANGE_INTERVAL
+            && let Some(loaded) = first.took
             && !planted(Bug::FleeOwnLoad)
         {
-            self.own_load = Some((slow.saturating_sub(fast) * 2, now + OWN_LOAD_MEMORY));
+            self.own_load = Some((loaded.saturating_sub(unloaded) * 2, now + OWN_LOAD_MEMORY));
         }
         self.chosen = Some(winner.learner.id());
-        self.chosen_at = Some(now);
+        self.takeover = winner.took.map(|took| (now, took));
         let slow = Record { losses_in_a_row: LOSSES_TO_BE_SLOW, ..Record::default() };
         self.records = BTreeMap::from([(first.learner.id(), slow)]);
     }
@@ -272,6 +273,19 @@ mod tests {
                 compare(&mut ranking, times);
             }
             assert_eq!(order(&ranking, None).first(), Some(&1));
+        }
+    }
+
+    #[test]
+    fn a_near_learner_wins_back_after_each_stall() {
+        let mut ranking = Ranking::default();
+        for _ in 0..3 {
+            for (near, first) in [(None, 2), (Some(5), 1)] {
+                for _ in 0..WINS_TO_TAKE_OVER {
+                    compare(&mut ranking, [near, Some(140), None]);
+                }
+                assert_eq!(order(&ranking, None).first(), Some(&first));
+            }
         }
     }
 

@@ -162,8 +162,8 @@ pub enum Reply {
 /// The next action that the caller of `Search::step` must perform to get a read served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Send this request to a learner. Earlier requests keep running. At most one request that does
-    /// not use HTTP runs at a time.
+    /// Send this request to a learner. Earlier requests keep running until their timeouts. At most
+    /// one request that does not use HTTP runs at a time.
     Ask(Attempt),
     /// Begin a *probe*: an empty linearizable read that tests whether a quorum is reachable. It
     /// replaces any previous probe. A missing leader or a slow read does not prove that the quorum
@@ -222,6 +222,9 @@ pub struct Search {
     next_attempt_at: Option<Instant>,
     /// How long an attempt may take before the next one begins beside it.
     hedge_delay: Duration,
+    /// Whether the host keeps an overdue direct attempt running. Otherwise it awaits that attempt
+    /// alone, which must therefore end when it is overdue.
+    keeps_direct_attempts: bool,
     direct_attempt: Option<DirectAttempt>,
     /// An attempt to repeat before any other, because its learner was lagging.
     attempt_to_retry: Option<Attempt>,
@@ -242,6 +245,7 @@ impl Search {
             remaining_routes: read.routes,
             next_attempt_at: Some(now),
             hedge_delay: HEDGE,
+            keeps_direct_attempts: false,
             direct_attempt: None,
             attempt_to_retry: None,
             lagging_responses: 0,
@@ -250,10 +254,11 @@ impl Search {
     }
 
     /// Sets how long an attempt may take before the next one begins beside it. The default is
-    /// [`HEDGE`].
+    /// [`HEDGE`]. The host must then also keep an overdue attempt running if it does not use HTTP.
     #[doc(hidden)]
     pub const fn set_hedge_delay(&mut self, delay: Duration) {
         self.hedge_delay = delay;
+        self.keeps_direct_attempts = true;
     }
 
     /// Returns until when the host may wait for the running attempt over a link or within this
@@ -342,7 +347,7 @@ impl Search {
             return attempt;
         }
         let delay = self.hedge_delay.min(half_timeout);
-        if planted(Bug::CancelFirstAttempt) {
+        if !self.keeps_direct_attempts || planted(Bug::CancelFirstAttempt) {
             attempt.timeout = delay;
         }
         let overdue_at = now + delay;
@@ -455,6 +460,14 @@ mod tests {
         assert_eq!(second.route, Route::Http);
         assert_ne!(second.learner, first.learner);
         assert!(search.on_reply(at(700), first, Reply::Served(None)));
+    }
+
+    #[test]
+    fn by_default_a_direct_attempt_ends_when_it_is_overdue() {
+        let learner = Candidate::new(LearnerId(NodeId::new(1).unwrap()), true, false);
+        let mut search =
+            Search::new(at(0), Read::new(&[Route::Link], true, TIMEOUT), vec![learner]);
+        assert!(matches!(search.step(at(0), false), Step::Ask(first) if first.timeout == HEDGE));
     }
 
     #[test]

@@ -731,16 +731,24 @@ bugs! {
     IgnoreLeadersDisk,
     /// A leader hands over because of a delay that its load causes.
     BlameLeaderForLoad,
+    /// A far leader excuses its distance with the work that waits because of that distance.
+    BlameLoadForDistance,
     /// A leader hands over as soon as another proposer seems faster.
     HandOverForHiccup,
     /// A leader hands over to a proposer that has not measured its round trips again.
     TrustOldReport,
+    /// A leader hands over to a proposer that stalls as much, but at luckier moments.
+    TrustLuckyStalls,
     /// The pause after an automatic handover does not grow.
     KeepHandingOver,
+    /// The pause after an automatic handover grows although the former leader has stayed slow.
+    PauseAfterUsefulHandover,
     /// A leader that an operator has chosen hands over by itself.
     OverruleOperator,
     /// The proposer with the lowest id succeeds a leader, however far away it is.
     SucceedById,
+    /// A leader appoints a proposer that has just started, although it knows that another is fast.
+    AppointUnmeasured,
     /// The leader takes its quorum for near, although the disk of the near acceptor hangs.
     CountHungDiskAsNear,
     /// A former leader that is refused runs phase 1 without asking whether there is a leader.

@@ -347,6 +347,17 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::HideOwnStalls, play: leaders::a_leader_with_a_tenth_of_a_core_hands_over },
     Case { bug: Bug::IgnoreLeadersDisk, play: leaders::a_leader_with_a_slow_disk_hands_over },
     Case { bug: Bug::BlameLeaderForLoad, play: leaders::an_overloaded_leader_stays },
+    Case { bug: Bug::BlameLeaderForLoad, play: leaders::a_leader_with_full_links_stays },
+    Case { bug: Bug::BlameLoadForDistance, play: leaders::a_far_leader_hands_over_under_load },
+    Case {
+        bug: Bug::PauseAfterUsefulHandover,
+        play: leaders::a_handover_that_has_helped_does_not_delay_the_next,
+    },
+    Case {
+        bug: Bug::AppointUnmeasured,
+        play: leaders::a_near_machine_succeeds_a_leader_after_a_restart,
+    },
+    Case { bug: Bug::TrustLuckyStalls, play: leaders::a_leader_stays_if_all_processes_stall },
     Case { bug: Bug::HandOverForHiccup, play: leaders::a_leader_stays_through_a_hiccup },
     Case { bug: Bug::TrustOldReport, play: leaders::a_leader_does_not_trust_old_reports },
     Case {

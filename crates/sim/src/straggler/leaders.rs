@@ -40,6 +40,34 @@ pub(crate) fn an_overloaded_leader_stays() {
     assert!(NEAR.handovers_under_load() == 0, "the leader moves because of its load");
 }
 
+/// The callers begin at the same time as the delay, so the leader never sees it without load.
+pub(crate) fn a_far_leader_hands_over_under_load() {
+    let mut traffic = Scene { round_trip: Duration::from_millis(20), ..NEAR }.begin();
+    traffic.handicap_leader(Handicap::Delay(FAR));
+    traffic.put_steadily_for(ADAPTATION, 16, 8 << 10);
+    assert!(traffic.world.automatic_handovers == 1, "a far leader stays because it is busy");
+}
+
+/// All links carry 2 Mbit/s, and the writes wait in the leader's links.
+pub(crate) fn a_leader_with_full_links_stays() {
+    for (callers, bytes) in [(16, 8 << 10), (2, 200_000)] {
+        let mut traffic = NEAR.begin();
+        traffic.world.options.bandwidth = Some(250_000);
+        traffic.put_steadily_for(2 * ADAPTATION, callers, bytes);
+        assert!(traffic.world.automatic_handovers == 0, "the leader moves because of its load");
+    }
+}
+
+/// Each machine that leads becomes far, and stays so for a while after its handover.
+pub(crate) fn a_handover_that_has_helped_does_not_delay_the_next() {
+    let mut traffic = NEAR.begin();
+    for handovers in 1..=5 {
+        traffic.handicap_leader(Handicap::Delay(FAR));
+        traffic.run_for(ADAPTATION + 5 * SECOND);
+        assert!(traffic.world.automatic_handovers == handovers, "a far leader pauses in vain");
+    }
+}
+
 pub(crate) fn a_leader_stays_through_a_hiccup() {
     let mut traffic = NEAR.begin();
     traffic.handicap_leader(Handicap::Delay(FAR));
@@ -47,6 +75,12 @@ pub(crate) fn a_leader_stays_through_a_hiccup() {
     traffic.heal();
     traffic.run_for(ADAPTATION);
     assert!(traffic.world.automatic_handovers == 0, "the leader moves because of a hiccup");
+}
+
+/// With this seed, one proposer runs at the same moments as two acceptors for a long time.
+pub(crate) fn a_leader_stays_if_all_processes_stall() {
+    let scene = Scene { layout: Layout::TenNodes, round_trip: Duration::from_millis(8), seed: 135 };
+    assert!(scene.handovers_if_all_have(Handicap::SlowCpu(29)) == 0, "the leader moves in vain");
 }
 
 /// All machines become far, while gossip is too slow to tell the leader.
@@ -115,6 +149,24 @@ pub(crate) fn a_near_machine_succeeds_a_leader() {
         end_leadership(&mut traffic, leader);
         traffic.run_for(4 * SECOND);
         assert!(![leader, far].contains(&traffic.leader()), "the far machine takes over");
+    }
+}
+
+/// As in a rolling restart, the leader stops soon after one of the other proposers has started.
+pub(crate) fn a_near_machine_succeeds_a_leader_after_a_restart() {
+    for (far_nth, restarted_nth) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let mut traffic = NEAR.begin();
+        let leader = traffic.leader();
+        let far = (leader + far_nth) % 3;
+        traffic.world.options.far_machine = Some((far, FAR / 2));
+        traffic.run_for(ADAPTATION / 2);
+        let restarted = node(PROPOSERS + (leader + restarted_nth) % 3);
+        traffic.world.crash(restarted);
+        traffic.world.schedule(Duration::ZERO, Happening::Start(restarted));
+        traffic.run_for(5 * SECOND / 2);
+        traffic.world.give(node(PROPOSERS + leader), Arrival::Leave);
+        traffic.run_for(2 * SECOND);
+        assert!(traffic.leader() != far, "the far machine takes over");
     }
 }
 

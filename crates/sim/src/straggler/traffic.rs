@@ -142,6 +142,23 @@ impl Traffic {
         assert_eq!(self.world.oracle.violation(), None);
     }
 
+    /// Lets `callers` callers put values of `bytes` bytes for `span`. Each puts again as soon as it
+    /// has a response.
+    pub(super) fn put_steadily_for(&mut self, span: Duration, callers: usize, bytes: usize) {
+        let end = self.world.now + span;
+        let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("key", vec![0; bytes]))]));
+        let mut open = Vec::new();
+        while self.world.now < end {
+            open.retain(|id| self.world.take_answer(*id).is_none());
+            while open.len() < callers {
+                let gateway = *self.gateways.choose(&mut self.rng).expect("a client node is left");
+                open.push(self.world.ask(gateway, &put));
+            }
+            self.world.run_for(STEP);
+        }
+        assert_eq!(self.world.oracle.violation(), None);
+    }
+
     /// Lets `span` pass, and returns the puts and the gets that were made.
     fn call_for(&mut self, span: Duration, steps_per_call: u32) -> (Vec<Call>, Vec<Call>) {
         let end = self.world.now + span;

@@ -2,6 +2,7 @@
 //! gossip, and the setting that allows automatic handovers.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 
 use super::Proposer;
 use super::phase::AutomaticHandover;
@@ -30,6 +31,9 @@ impl Proposer {
         shared.candidates.set_reports(published, &shared.cluster);
         if let Some(leader) = shared.live_leader_ballot(now) {
             shared.candidates.answer_check(now, leader.proposer, &mut shared.probes);
+            if shared.candidates.is_slower_than_any(shared.config.me, once(leader.proposer)) {
+                shared.handover_policy.on_slower_than_leader(now);
+            }
         }
         let vote_times = phase.vote_times(shared);
         let write_time = shared.candidates.update(

@@ -32,7 +32,7 @@ pub(super) use self::leading::{Leading, Pipeline};
 use self::pre_voting::PreVoting;
 use self::preparing::Preparing;
 use self::transition::Transition;
-use super::shared::{Admission, Shared};
+use super::shared::{Admission, LoadDelay, Shared};
 use super::{Effect, ProposerSettings};
 use crate::paxos::machines::CallRefusal;
 use crate::paxos::message::{Outbound, RejectReason, ToAcceptor};
@@ -99,8 +99,8 @@ impl Phase {
     }
 
     /// Returns the delay that this proposer's own load can explain. Only a leader has load.
-    fn delay_by_load(&self, shared: &Shared) -> Duration {
-        self.as_leading().map_or(Duration::ZERO, |leading| leading.delay_by_load(shared))
+    fn delay_by_load(&self, shared: &Shared) -> LoadDelay {
+        self.as_leading().map(|leading| leading.delay_by_load(shared)).unwrap_or_default()
     }
 
     /// Handles the timers of the current phase that are due at `now`.

@@ -232,24 +232,19 @@ impl Phase {
         assert!(previous.id().number < next.id().number, "epochs only advance");
         // If a higher ballot has ended the previous epoch, this leader was replaced before that.
         let ended_by = next.epoch().succession.map(|succession| succession.ballot);
-        let was_leader =
-            self.as_leading().is_some_and(|leading| Some(leading.ballot()) >= ended_by);
+        let own_ballot = self.as_leading().map(Leading::ballot).filter(|it| Some(*it) >= ended_by);
         self.step_down_if_leading(shared, now, StepDown::NewEpoch, out);
         shared.clear_epoch_state();
         shared.set_epoch(now, next, out);
         *self = Self::Following(Following::awaiting_election(shared, now));
-        if !was_leader {
-            return shared.refuse_queued(now, out);
-        }
+        let Some(own_ballot) = own_ballot else { return shared.refuse_queued(now, out) };
         announce_epoch(shared, &previous, out);
         if shared.is_shutting_down {
             self.become_follower(shared, now, out);
-        } else if let Some(succession) = shared.cluster.epoch().succession
-            && !shared.may_lead()
-        {
+        } else if ended_by.is_some() && !shared.may_lead() {
             // This proposer's machine has no voting acceptor in the new epoch, so it may not lead.
             // Ask another proposer to take over.
-            shared.appoint_successor(None, succession.ballot, out);
+            shared.appoint_successor(None, own_ballot, out);
             self.become_follower(shared, now, out);
         } else {
             self.start_phase1(shared, now, out);

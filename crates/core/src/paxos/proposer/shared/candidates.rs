@@ -14,6 +14,10 @@ use super::{Cluster, Probes};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant, NodeId, ProposerId};
 
+/// The timers of a healthy process are up to this late, because of their resolution and of other
+/// processes.
+const HEALTHY_STALL_MAX: Duration = Duration::from_millis(5);
+
 /// The reports of the proposers, and the times of writes that follow from them.
 #[derive(Debug, Default)]
 pub(crate) struct Candidates {
@@ -77,6 +81,7 @@ impl Candidates {
         let current = Report {
             check: self.own_check,
             local_acceptor: cluster.acceptors().iter().copied().find(is_local),
+            stall: probes.own_stall().saturating_sub(HEALTHY_STALL_MAX),
             round_trips: probes.round_trips(cluster),
         };
         let disk_time = |(acceptor, vote_time): (&AcceptorId, &Duration)| {
@@ -117,6 +122,22 @@ impl Candidates {
         let fastest = self.fastest_time(proposers.iter().copied());
         proposers.sort_by_key(|&proposer| (self.time_if_slower_than(fastest, proposer), proposer));
         proposers
+    }
+
+    /// Returns the one of `proposers` that the leader `me` should appoint. A proposer without
+    /// measurements has usually just started. It comes after those that are known to be about as
+    /// fast as the fastest, which may be `me`, and before the clearly slower ones.
+    pub(crate) fn best_successor(
+        &self,
+        me: ProposerId,
+        proposers: impl Iterator<Item = ProposerId>,
+    ) -> Option<ProposerId> {
+        let proposers = self.sorted(proposers);
+        let fastest = self.fastest_time(proposers.iter().copied().chain([me]));
+        proposers.into_iter().min_by_key(|&proposer| {
+            let is_slow = self.time_if_slower_than(fastest, proposer).is_some();
+            (is_slow, self.write_time(proposer).is_none() && !planted(Bug::AppointUnmeasured))
+        })
     }
 
     /// Returns whether one of `others` would be a clearly faster leader than `proposer`.

@@ -2,7 +2,7 @@
 //!
 //! The setting and an operator's choice of the leader forbid that. So does a recent handover: if
 //! the slowness follows the leadership for a reason that the leader cannot see, the handovers must
-//! soon become rare.
+//! soon become rare. A former leader that stays slow as a follower proves the opposite.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2 * 3600);
 
 /// The pauses start from the beginning if there was no handover for this long after the last pause.
 const FORGET_PAUSES_AFTER: Duration = Duration::from_secs(3600);
+
+/// This long after a handover, all measurements of both proposers are from after the handover.
+const MEASURED_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// The reasons for which a slow leader stays. The default value lets it hand over.
 #[derive(Debug, Default)]
@@ -47,6 +50,14 @@ impl HandoverPolicy {
 
     pub(crate) fn allows_handover(&self, now: Instant) -> bool {
         !self.is_disabled && !self.is_pinned && self.last_pause.is_none_or(|(_, end)| now >= end)
+    }
+
+    /// Records that this proposer follows a clearly faster leader. Its last handover has then
+    /// helped, so the next one need not wait.
+    pub(crate) fn on_slower_than_leader(&mut self, now: Instant) {
+        self.last_pause.take_if(|(pause, end)| {
+            now + *pause >= *end + MEASURED_AGAIN_AFTER && !planted(Bug::PauseAfterUsefulHandover)
+        });
     }
 
     /// Records an automatic handover, and begins the pause that follows it.

@@ -22,6 +22,7 @@ mod stalls;
 mod stuck;
 mod submissions;
 mod successor;
+mod unloaded;
 mod voters;
 mod write_time;
 
@@ -35,6 +36,7 @@ use self::file::ConfigFile;
 use self::handover_policy::HandoverPolicy;
 use self::leadership::Leadership;
 use self::log::LogState;
+pub(crate) use self::probes::LoadDelay;
 use self::probes::Probes;
 pub(crate) use self::queue::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use self::random::Random;
@@ -230,7 +232,8 @@ impl Shared {
     ) {
         let preferred = preferred.filter(|it| self.cluster.can_take_over_leadership(it.proposer));
         let fastest = || {
-            let proposer = *self.candidates.sorted(self.possible_successors()).first()?;
+            let proposer =
+                self.candidates.best_successor(self.config.me, self.possible_successors())?;
             Some(Successor { proposer, is_operators_choice: false })
         };
         if let Some(successor) = preferred.or_else(fastest) {

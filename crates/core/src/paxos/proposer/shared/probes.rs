@@ -7,12 +7,13 @@
 //! A round is due at a random moment, and its samples count from that moment. So they include the
 //! time for which this process was stalled, just as the time of a caller's request does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::reply_times::{ReplyTimes, SAMPLE_INTERVAL, SAMPLES_MAX};
+use super::reply_times::{ReplyTimes, SAMPLE_INTERVAL, SAMPLES_MAX, Samples};
 use super::report::RoundTrip;
-use super::{Cluster, Random};
+use super::unloaded::UnloadedRoundTrips;
+use super::{Cluster, Random, is_clearly_faster};
 use crate::paxos::message::{Outbound, ToPreVoteResponder};
 use crate::paxos::proposer::Effect;
 use crate::types::planted::{Bug, planted};
@@ -42,6 +43,22 @@ pub(crate) struct Probes {
     next_round_at: Option<Instant>,
     pace: Pace,
     times: ReplyTimes<RoundDelays>,
+    unloaded: UnloadedRoundTrips,
+    /// How long after their due times the recent rounds were sent.
+    lateness: Samples,
+    /// The acceptors whose last sample was clearly shortened because of the load.
+    excused: BTreeSet<AcceptorId>,
+}
+
+/// The delay that a leader's waiting work can explain. The default value is that of a follower.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LoadDelay {
+    /// The time that the work may need on the CPU.
+    pub(crate) on_cpu: Duration,
+    /// The time that the work may need on the links. It does not explain a late timer.
+    pub(crate) on_links: Duration,
+    /// Whether any slot is in flight.
+    pub(crate) is_in_flight: bool,
 }
 
 /// Why the next rounds are sent.
@@ -62,7 +79,7 @@ struct RoundDelays {
     /// How long after its due time the round was sent.
     lateness: Duration,
     /// The delay that the leader's load could explain.
-    by_load: Duration,
+    by_load: LoadDelay,
 }
 
 impl Probes {
@@ -86,7 +103,7 @@ impl Probes {
 
     /// Forgets the samples of `node`, which may come back in another place.
     pub(super) fn on_link_down(&mut self, node: NodeId) {
-        self.times.retain(|acceptor| acceptor.node() != node);
+        self.retain(|acceptor| acceptor.node() != node);
     }
 
     /// Replaces all samples, beginning now.
@@ -100,19 +117,26 @@ impl Probes {
         matches!(self.pace, Pace::Measuring { .. })
     }
 
-    /// Sends the round that is due, and plans the next one. `by_load` is the delay that the load of
-    /// this proposer can explain now.
+    /// Returns whether the load has excused a delay on the way to every quorum of the acceptors.
+    /// The cause of that delay may also be the distance.
+    pub(crate) fn is_quorum_excused(&self, cluster: &Cluster) -> bool {
+        let prompt = cluster.connected_acceptors().filter(|id| !self.excused.contains(id));
+        !self.excused.is_empty() && prompt.count() < cluster.quorum().phase2()
+    }
+
+    /// Sends a round, and plans the next one. `by_load` is the delay that the load of this proposer
+    /// can explain now.
     pub(crate) fn send_round(
         &mut self,
         now: Instant,
-        by_load: Duration,
+        by_load: LoadDelay,
         cluster: &Cluster,
         random: &mut Random,
         out: &mut Vec<Effect>,
     ) {
         let Some(due_at) = self.next_round_at else { return };
         let acceptors = cluster.acceptors();
-        self.times.retain(|acceptor| acceptors.contains(&acceptor));
+        self.retain(|acceptor| acceptors.contains(&acceptor));
         while let Some((nonce, acceptor)) = self.times.overdue_reply(now) {
             self.on_reply(now, acceptor, nonce, by_load);
         }
@@ -125,6 +149,7 @@ impl Probes {
         }
         let lacks_samples = connected.iter().any(|id| self.times.sample_count(*id) < SAMPLES_MAX);
         let lateness = if planted(Bug::HideOwnStalls) { Duration::ZERO } else { now.since(due_at) };
+        self.lateness.add(lateness);
         self.times.on_request(now, nonce, RoundDelays { lateness, by_load }, connected);
 
         let is_quick = self.pace.count_round() || lacks_samples;
@@ -139,12 +164,30 @@ impl Probes {
         now: Instant,
         acceptor: AcceptorId,
         nonce: u64,
-        by_load: Duration,
+        by_load: LoadDelay,
     ) -> Option<Duration> {
         let (elapsed, delays) = self.times.on_reply(now, nonce, acceptor)?;
-        let sample = (delays.lateness + elapsed).saturating_sub(delays.by_load.max(by_load));
+        let RoundDelays { lateness, by_load: at_request } = delays;
+        let without_links = elapsed.saturating_sub(at_request.on_links.max(by_load.on_links));
+        let on_cpu = at_request.on_cpu.max(by_load.on_cpu);
+        let without_load = (lateness + without_links).saturating_sub(on_cpu);
+        // Even if no slot was in flight, later writes may have kept the CPU from the reply. Late
+        // rounds show whether the CPU is that busy.
+        let on_network = elapsed.saturating_sub(on_cpu.min(self.own_stall() * 2));
+        let distance = self.unloaded.add(acceptor, on_network, !at_request.is_in_flight);
+        let sample = without_load.max(distance);
+        if is_clearly_faster(sample, elapsed) {
+            self.excused.insert(acceptor);
+        } else {
+            self.excused.remove(&acceptor);
+        }
         self.add_sample(now, acceptor, nonce, sample);
         Some(elapsed)
+    }
+
+    /// Returns how long this process stalls: the 90th percentile of the lateness of its rounds.
+    pub(super) fn own_stall(&self) -> Duration {
+        self.lateness.percentiles([90]).map_or(Duration::ZERO, |[stall]| stall)
     }
 
     /// Returns the round trip to each acceptor of the epoch that has enough samples.
@@ -185,6 +228,13 @@ impl Probes {
             }
             Pace::Checking { .. } | Pace::Measuring { .. } => {}
         }
+    }
+
+    /// Forgets the acceptors for which `keep` is false.
+    fn retain(&mut self, keep: impl Fn(AcceptorId) -> bool) {
+        self.times.retain(&keep);
+        self.unloaded.retain(&keep);
+        self.excused.retain(|acceptor| keep(*acceptor));
     }
 
     fn plan_round_by(&mut self, latest: Instant) {

@@ -24,9 +24,12 @@ const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct ReplyTimes<Detail> {
     /// The requests that some acceptor has not answered yet, oldest first.
     open: VecDeque<OpenRequest<Detail>>,
-    /// The samples of each acceptor, oldest first.
-    samples: BTreeMap<AcceptorId, VecDeque<Duration>>,
+    samples: BTreeMap<AcceptorId, Samples>,
 }
+
+/// The most recent times of one kind, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Samples(VecDeque<Duration>);
 
 /// A request that was sent to several acceptors.
 #[derive(Debug)]
@@ -87,11 +90,7 @@ impl<Detail: Copy> ReplyTimes<Detail> {
 
     /// Adds a sample for `acceptor`, in place of its oldest one.
     pub(crate) fn add_sample(&mut self, acceptor: AcceptorId, sample: Duration) {
-        let samples = self.samples.entry(acceptor).or_default();
-        if samples.len() == SAMPLES_MAX {
-            samples.pop_front();
-        }
-        samples.push_back(sample.min(REPLY_TIME_MAX));
+        self.samples.entry(acceptor).or_default().add(sample);
     }
 
     /// Forgets the samples and the awaited replies of the acceptors for which `keep` is false.
@@ -104,22 +103,41 @@ impl<Detail: Copy> ReplyTimes<Detail> {
     }
 
     pub(super) fn sample_count(&self, acceptor: AcceptorId) -> usize {
-        self.samples.get(&acceptor).map_or(0, VecDeque::len)
+        self.samples.get(&acceptor).map_or(0, |samples| samples.0.len())
     }
 
-    /// Returns these percentiles of the samples of `acceptor`, each below 100. Returns `None` until
-    /// half of the samples are there, because a few samples say little.
+    /// Returns these percentiles of the samples of `acceptor`, as [`Samples::percentiles`] does.
     pub(crate) fn percentiles<const N: usize>(
         &self,
         acceptor: AcceptorId,
         percents: [usize; N],
     ) -> Option<[Duration; N]> {
-        let samples = self.samples.get(&acceptor).filter(|it| it.len() >= SAMPLES_MAX / 2)?;
-        let mut sorted: Vec<Duration> = samples.iter().copied().collect();
+        self.samples.get(&acceptor)?.percentiles(percents)
+    }
+}
+
+impl Samples {
+    /// Adds a sample in place of the oldest one.
+    pub(super) fn add(&mut self, sample: Duration) {
+        if self.0.len() == SAMPLES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample.min(REPLY_TIME_MAX));
+    }
+
+    /// Returns these percentiles, each below 100. Returns `None` until half of the samples are
+    /// there, because a few samples say little.
+    pub(super) fn percentiles<const N: usize>(
+        &self,
+        percents: [usize; N],
+    ) -> Option<[Duration; N]> {
+        if self.0.len() < SAMPLES_MAX / 2 {
+            return None;
+        }
+        let mut sorted = Vec::from(self.0.clone());
         sorted.sort_unstable();
-        Some(percents.map(|percent| {
-            *sorted.get(sorted.len() * percent / 100).expect("a percentile is below 100")
-        }))
+        let percentile = |percent: usize| sorted.get(sorted.len() * percent / 100).copied();
+        Some(percents.map(|percent| percentile(percent).unwrap_or_default()))
     }
 }
 

@@ -28,6 +28,8 @@ pub(super) struct Report {
     pub(super) check: Option<u16>,
     /// The acceptor of the epoch that runs in the proposer's process.
     pub(super) local_acceptor: Option<AcceptorId>,
+    /// By how much the proposer's process stalls longer than a healthy one.
+    pub(super) stall: Duration,
     /// The round trip to each acceptor that the proposer can reach.
     pub(super) round_trips: BTreeMap<AcceptorId, RoundTrip>,
 }
@@ -61,6 +63,7 @@ impl Report {
             match name {
                 "check" => report.check = value.parse().ok(),
                 "at" => report.local_acceptor = acceptor(value),
+                "stall" => report.stall = time(value).unwrap_or_default(),
                 _ => report.round_trips.extend(acceptor(name).zip(round_trip(value))),
             }
         }
@@ -68,7 +71,7 @@ impl Report {
     }
 
     /// Returns the line to publish. If gossip cannot carry all round trips, the longest ones are
-    /// left out. At least seven always fit.
+    /// left out. At least six always fit.
     pub(super) fn to_line(&self) -> String {
         let units = |time: Duration| time.as_micros() / TIME_UNIT.as_micros();
         let mut round_trips: Vec<_> = self.round_trips.iter().collect();
@@ -76,6 +79,7 @@ impl Report {
         let mut words = Vec::new();
         words.extend(self.check.map(|check| format!("check={check}")));
         words.extend(self.local_acceptor.map(|acceptor| format!("at={}", acceptor.node())));
+        words.extend((!self.stall.is_zero()).then(|| format!("stall={}", units(self.stall))));
         for (acceptor, RoundTrip { usual, slow }) in round_trips {
             words.push(format!("{}={}-{}", acceptor.node(), units(*usual), units(*slow)));
             if words.join(" ").len() > METADATA_VALUE_BYTES_MAX {
@@ -92,6 +96,7 @@ impl Report {
         let mut pairs = self.round_trips.values().zip(published.round_trips.values());
         self.check != published.check
             || self.local_acceptor != published.local_acceptor
+            || differ(self.stall, published.stall)
             || !self.round_trips.keys().eq(published.round_trips.keys())
             || pairs.any(|(new, old)| differ(new.usual, old.usual) || differ(new.slow, old.slow))
     }
@@ -104,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_line_is_read_as_it_was_written() {
-        let line = "check=7 at=4 4=1-2 5=1400-1520";
+        let line = "check=7 at=4 stall=30 4=1-2 5=1400-1520";
         let report = Report::parse(line);
 
         let (usual, slow) = (Duration::from_millis(140), Duration::from_millis(152));

@@ -9,11 +9,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::report::{Report, RoundTrip};
+use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, ProposerId};
 
 /// One proposer is clearly faster than another if it saves a sixth of the time of a write, and this
 /// much more. A handover pauses the writes, so a smaller gain is not worth it.
 const GAIN_MIN: Duration = Duration::from_millis(3);
+
+/// If several processes stall, their round trips depend on whether they happen to run at the same
+/// moments, and that changes. So a pessimistic estimate adds the leader's stall this many times:
+/// for both directions of both round trips of a write.
+const STALLS_PER_WRITE: u32 = 4;
 
 /// The time that stands for a link which does not exist.
 const UNREACHABLE: Duration = Duration::from_secs(3600);
@@ -49,14 +55,16 @@ impl Measurements<'_> {
     /// reported round trips to a quorum.
     pub(super) fn write_time(self, leader: ProposerId, outlook: Outlook) -> Option<Duration> {
         let leader = self.reports.get(&leader).filter(|it| it.round_trips.len() >= self.quorum)?;
+        let is_charged = outlook == Outlook::Pessimistic && !planted(Bug::TrustLuckyStalls);
+        let stalls = if is_charged { leader.stall * STALLS_PER_WRITE } else { Duration::ZERO };
         let machines = self.reports.values().filter(|report| !report.round_trips.is_empty());
         if machines.clone().any(|report| report.local_acceptor.is_none()) {
-            return Some(self.write_time_of_separate_nodes(leader, outlook));
+            return Some(self.write_time_of_separate_nodes(leader, outlook) + stalls);
         }
         let times = machines.map(|caller| self.write_time_at(caller, leader, outlook));
         let times: Vec<Duration> = times.collect();
         let median_rank = times.len() / 2 + 1;
-        Some(nth_smallest(times, median_rank))
+        Some(nth_smallest(times, median_rank) + stalls)
     }
 
     /// Returns the time of a write that enters at the machine of the proposer `caller`.

@@ -49,6 +49,9 @@ impl Leading {
             // or until that change is postponed.
             return None;
         }
+        if self.drain.is_running() {
+            return None;
+        }
         let settings = &shared.config.settings;
         let overlaps = shared.distance.opens_slot_for_any_write(settings);
         let slots_ahead = if overlaps { 0 } else { self.pipeline.in_flight_count() };

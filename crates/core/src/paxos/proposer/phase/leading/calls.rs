@@ -169,7 +169,7 @@ impl Leading {
             let remaining = shared
                 .possible_successors()
                 .filter(|other| next.table.of_node(other.node()).is_some());
-            if let Some(&successor) = shared.candidates.sorted(remaining).first() {
+            if let Some(successor) = shared.candidates.best_successor(shared.config.me, remaining) {
                 // Ignore a refusal of the handover. The next `poll_call` tries again.
                 self.hand_over(shared, now, successor).ok();
                 return Ok(None);

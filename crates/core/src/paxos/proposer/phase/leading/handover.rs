@@ -38,13 +38,18 @@ impl Leading {
         now: Instant,
         write_time: Option<Duration>,
     ) -> Option<AutomaticHandover> {
-        // Never abandon a change of the members for the sake of speed.
+        // Never abandon a requested change of the members for the sake of speed. The next leader
+        // begins an automatic change again.
         let is_allowed = shared.handover_policy.allows_handover(now)
-            && self.member_change.is_none()
+            && self.member_change.as_ref().is_none_or(|change| change.is_replaceable())
             && !self.is_resigning()
             && !planted(Bug::StayWhenSlow);
         let faster = write_time.filter(|_| is_allowed).map(|time| faster_proposers(shared, time));
-        let Some(faster) = faster.filter(|faster| !faster.is_empty()) else {
+        let faster = faster.filter(|faster| !faster.is_empty());
+        if faster.is_some() || (is_allowed && shared.probes.is_quorum_excused(&shared.cluster)) {
+            self.begin_drain_if_due(now);
+        }
+        let Some(faster) = faster else {
             self.slower_since = None;
             return None;
         };

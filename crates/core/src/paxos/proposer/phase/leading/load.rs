@@ -3,16 +3,21 @@
 //! A leader handles every write, so under load it replies later than the other proposers. That
 //! delay would move with the leadership, and must not count against the leader. So the leader
 //! subtracts from each round trip the time that a modest machine needs for the work that waits.
+//! It never subtracts the distance itself, which a `drain` measures.
 
 use std::time::Duration;
 
+use crate::paxos::proposer::shared::LoadDelay;
 use crate::types::Instant;
 
 /// The time that a modest machine needs for one command.
 const COMMAND_TIME_MAX: Duration = Duration::from_micros(500);
 
+/// The time that a modest machine needs to hash, copy and encrypt one byte.
+const BYTE_CPU_TIME_MAX: Duration = Duration::from_nanos(50);
+
 /// The time that a modest link needs to send one byte to all other machines.
-const BYTE_TIME_MAX: Duration = Duration::from_micros(4);
+const BYTE_LINK_TIME_MAX: Duration = Duration::from_micros(4);
 
 /// A leader that has shown a higher throughput is expected to reach this fraction of its peak. So a
 /// leader that loses most of its CPU time under full load does not blame the load.
@@ -53,14 +58,18 @@ impl Throughput {
     }
 
     /// Returns how long a healthy leader may need for `work`.
-    pub(super) fn time_for(&self, work: Work) -> Duration {
+    pub(super) fn time_for(&self, work: Work, is_in_flight: bool) -> LoadDelay {
         let time_for = |amount: usize, peak: usize, unit_time_max: Duration| {
             let [amount, peak] = [amount, peak].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
             let unit_time = (PERIOD * EXPECTED_FRACTION_OF_PEAK).checked_div(peak);
             unit_time.map_or(unit_time_max, |time| time.min(unit_time_max)) * amount
         };
-        time_for(work.commands, self.peak.commands, COMMAND_TIME_MAX)
-            + time_for(work.bytes, self.peak.bytes, BYTE_TIME_MAX)
+        LoadDelay {
+            on_cpu: time_for(work.commands, self.peak.commands, COMMAND_TIME_MAX)
+                + time_for(work.bytes, self.peak.bytes, BYTE_CPU_TIME_MAX),
+            on_links: time_for(work.bytes, self.peak.bytes, BYTE_LINK_TIME_MAX),
+            is_in_flight,
+        }
     }
 }
 
@@ -73,11 +82,15 @@ mod tests {
     fn a_leader_that_was_fast_is_expected_to_stay_fast() {
         let work = Work { commands: 100, bytes: 10_000 };
         let mut throughput = Throughput::default();
-        assert_eq!(throughput.time_for(work), Duration::from_millis(50 + 40));
+        let times_ms = |throughput: &Throughput| {
+            let delay = throughput.time_for(work, true);
+            (delay.on_cpu.as_millis(), delay.on_links.as_millis())
+        };
+        assert_eq!(times_ms(&throughput), (50, 40));
 
         throughput.on_proposal(at(0), Work { commands: 40_000, bytes: 4_000_000 });
         throughput.on_proposal(at(1000), Work::default());
         throughput.on_proposal(at(2000), Work::default());
-        assert_eq!(throughput.time_for(work), Duration::from_millis(10 + 10));
+        assert_eq!(times_ms(&throughput), (10, 10));
     }
 }

@@ -11,8 +11,8 @@
 //! - `accept` proposes batches and counts the votes.
 //! - `control` proposes the leader's own commands, such as a higher format version.
 //! - `format_poll` asks all nodes whether they allow that version.
-//! - `handover` decides whether a faster proposer should lead, with the help of `load` and
-//!   `vote_times`.
+//! - `handover` decides whether a faster proposer should lead, with the help of `load`, `drain`
+//!   and `vote_times`.
 //! - `reconfiguration` changes the members, and `calls` changes the table of machines.
 //!
 //! They work on four types: the `pipeline` of slots, the `spares` (the acceptors that get requests
@@ -24,6 +24,7 @@ mod admission;
 mod calls;
 mod change;
 mod control;
+mod drain;
 mod format_poll;
 mod handover;
 mod heartbeats;
@@ -41,6 +42,7 @@ pub(crate) use self::admission::WAIT_FOR_LINKS_AFTER_ELECTION;
 pub use self::calls::Calling;
 use self::change::MemberChange;
 use self::control::ControlCommands;
+use self::drain::Drain;
 use self::format_poll::FormatPolls;
 pub use self::format_poll::{FormatQuery, FormatReply};
 pub use self::handover::AutomaticHandover;
@@ -52,7 +54,9 @@ use self::vote_times::VoteTimes;
 use super::Transition;
 use crate::paxos::event::{Event, StepDown};
 use crate::paxos::message::{JournalPressure, Outbound, Refusal, ToGateway, ToPreVoteResponder};
-use crate::paxos::proposer::shared::{SLOW_LEARNER_ELECTION_TIMEOUTS, Shared, Successor};
+use crate::paxos::proposer::shared::{
+    LoadDelay, SLOW_LEARNER_ELECTION_TIMEOUTS, Shared, Successor,
+};
 use crate::paxos::proposer::{Effect, ProposerSettings};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
@@ -137,6 +141,8 @@ pub(crate) struct Leading {
     vote_times: VoteTimes,
     /// How much this leader has proposed in its busiest second.
     throughput: Throughput,
+    /// Holds new commands back while the leader measures its round trips without load.
+    drain: Drain,
     /// Since when another proposer has seemed to be a clearly faster leader.
     slower_since: Option<Instant>,
 }
@@ -182,6 +188,7 @@ impl Leading {
             successor: None,
             vote_times: VoteTimes::default(),
             throughput: Throughput::default(),
+            drain: Drain::default(),
             slower_since: None,
         };
         // Propose something at once, to settle any earlier change of the members. A previous leader
@@ -215,12 +222,13 @@ impl Leading {
     }
 
     /// Returns the delay that the commands which are queued or in flight can explain.
-    pub(super) fn delay_by_load(&self, shared: &Shared) -> Duration {
+    pub(super) fn delay_by_load(&self, shared: &Shared) -> LoadDelay {
         if planted(Bug::BlameLeaderForLoad) {
-            return Duration::ZERO;
+            return LoadDelay::default();
         }
         let commands = self.pipeline.commands_in_flight() + shared.submissions.queue().len();
-        self.throughput.time_for(Work { commands, bytes: self.pipeline.window().bytes() })
+        let work = Work { commands, bytes: self.pipeline.window().bytes() };
+        self.throughput.time_for(work, !self.pipeline.are_all_slots_chosen())
     }
 
     /// Returns the usual time from an accept request to the vote of each acceptor.
@@ -259,6 +267,7 @@ impl Leading {
             let admission = self.admission(shared, now);
             shared.submissions.release_commands_awaiting_format(&admission, out);
         }
+        self.advance_drain(shared, now, out);
         self.propose_batches(shared, now, out);
         self.send_deferred_accepts_if_due(shared, now, out);
         self.resign_once_idle_or_overdue(shared, now, out)
