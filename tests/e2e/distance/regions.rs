@@ -26,7 +26,7 @@ const MEASURING_TIME: Duration = Duration::from_secs(12);
 const CALL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The usual setting of these tests. It keeps a busy computer from causing elections.
-const LONG_ELECTION_TIMEOUT: &str = "election: {timeout_ms: 2000}\n";
+pub(super) const LONG_ELECTION_TIMEOUT: &str = "election: {timeout_ms: 2000}\n";
 
 /// The fields are dropped in this order, so the processes end before their network and directory.
 pub(super) struct Regions {
@@ -133,6 +133,20 @@ impl Regions {
         let leader = wait_until("one machine leads", || self.leader_among(&MACHINES).ok_or(()));
         let followers: Vec<u8> = MACHINES.into_iter().filter(|it| *it != leader).collect();
         Parts { leader, first_follower: followers[0], second_follower: followers[1] }
+    }
+
+    /// Moves the leadership as `etcdctl move-leader` does.
+    pub(super) fn move_leader(&self, from: u8, to: u8) {
+        let status = self.caller(to).post("/v3/maintenance/status", &json!({})).unwrap().json;
+        let target = json!({ "targetID": status["header"]["member_id"] });
+        assert!(self.succeeds(from, "/v3/maintenance/transfer-leadership", &target));
+    }
+
+    /// Deletes `text` from the configuration, which the running machines then read again.
+    pub(super) fn remove_setting(&self, text: &str) {
+        let [path, edited] = ["cluster.yaml", "edited.yaml"].map(|it| self.dir.path().join(it));
+        fs::write(&edited, fs::read_to_string(&path).unwrap().replace(text, "")).unwrap();
+        fs::rename(edited, path).unwrap();
     }
 
     /// A whole-numbered metric of a node. `role` is the prefix of its paths, such as `/learner` on

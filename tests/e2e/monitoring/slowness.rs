@@ -57,6 +57,16 @@ rm stall
 why 'All is well'
 ";
 
+/// The process freezes now and then, as under a hypervisor that pauses it.
+const PAUSES: &str = r"
+form
+for pause in 1 2 3; do
+    kill -STOP $pid3; sleep 1.5; kill -CONT $pid3; sleep 1
+done
+why 'm3 stalls'
+metric client3 recent_pauses
+";
+
 const PACKET_LOSS: &str = r#"
 form
 nft 'table ip test { chain in { type filter hook input priority 0;
@@ -99,6 +109,13 @@ fn a_process_that_runs_for_a_tenth_of_the_time_is_named() {
     let said = run(STALLS);
     assert!(said.contains("ms late") && said.contains("CPU limit"), "{said}");
     assert!(largest_value(&said, "timer_delay_seconds") >= 0.01, "{said}");
+}
+
+#[test]
+#[ignore = "needs unshare -rn and ip"]
+fn a_process_that_freezes_again_and_again_is_named() {
+    let said = run(PAUSES);
+    assert!(largest_value(&said, "recent_pauses") >= 3.0, "{said}");
 }
 
 #[test]

@@ -18,6 +18,7 @@ type FloatGauge = Gauge<f64, AtomicU64>;
 pub struct SlownessGauges {
     recent_sync_seconds: FloatGauge,
     timer_delay_seconds: FloatGauge,
+    recent_pauses: Gauge,
     cpu_throttled_ratio: FloatGauge,
     /// The share of lost packets, by the machine or node that they were sent to.
     packet_loss: Family<[(&'static str, String); 1], FloatGauge>,
@@ -36,6 +37,11 @@ impl SlownessGauges {
             self.timer_delay_seconds.clone(),
         );
         registry.register(
+            "recent_pauses",
+            "How often a timer of this process has fired at least a second late in the last minute",
+            self.recent_pauses.clone(),
+        );
+        registry.register(
             "cpu_throttled_ratio",
             "Share of the recent periods in which its CPU limit has stopped this process",
             self.cpu_throttled_ratio.clone(),
@@ -51,8 +57,9 @@ impl SlownessGauges {
     pub fn update(&self, shared: &Shared) {
         let slowness = &shared.neighbours.slowness;
         self.recent_sync_seconds.set(shared.metrics.recent_sync_time().as_secs_f64());
-        let timer_delay = Duration::from_micros(slowness.stalls().timer_delay_us);
-        self.timer_delay_seconds.set(timer_delay.as_secs_f64());
+        let stalls = slowness.stalls();
+        self.timer_delay_seconds.set(Duration::from_micros(stalls.timer_delay_us).as_secs_f64());
+        self.recent_pauses.set(stalls.pauses.try_into().unwrap_or(i64::MAX));
         self.cpu_throttled_ratio.set(slowness.throttling().unwrap_or_default().ratio());
         let config = shared.config();
         self.packet_loss.clear();
