@@ -47,7 +47,8 @@ fn a_leader_with_a_tenth_of_a_core_hands_over() {
 #[test]
 #[ignore = "needs root and /dev/net/tun"]
 fn a_slow_leader_stays_if_the_operator_has_chosen_it() {
-    let regions = Regions::machines(connect_equally);
+    let settings = format!("{LONG_ELECTION_TIMEOUT}api: {{admin_calls: true}}\n");
+    let regions = Regions::machines_with(&settings, connect_equally);
     let Parts { leader, first_follower: chosen, .. } = regions.parts();
     regions.move_leader(leader, chosen);
     let _throttle = Throttle::start(regions.pid(chosen)).unwrap();

@@ -61,7 +61,7 @@ why 'All is well'
 const PAUSES: &str = r"
 form
 for pause in 1 2 3; do
-    kill -STOP $pid3; sleep 1.5; kill -CONT $pid3; sleep 1
+    kill -STOP $pid3; sleep 2.5; kill -CONT $pid3; sleep 1
 done
 why 'm3 stalls'
 metric client3 recent_pauses
