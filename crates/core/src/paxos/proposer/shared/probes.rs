@@ -117,11 +117,10 @@ impl Probes {
         matches!(self.pace, Pace::Measuring { .. })
     }
 
-    /// Returns whether the load has excused a delay on the way to every quorum of the acceptors.
-    /// The cause of that delay may also be the distance.
-    pub(crate) fn is_quorum_excused(&self, cluster: &Cluster) -> bool {
-        let prompt = cluster.connected_acceptors().filter(|id| !self.excused.contains(id));
-        !self.excused.is_empty() && prompt.count() < cluster.quorum().phase2()
+    /// Returns whether the load has excused a delay on the way to an acceptor. The cause of that
+    /// delay may also be the distance.
+    pub(crate) fn has_excused_delay(&self) -> bool {
+        !self.excused.is_empty()
     }
 
     /// Sends a round, and plans the next one. `by_load` is the delay that the load of this proposer

@@ -7,9 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::is_clearly_faster;
 use crate::types::AcceptorId;
 
-/// A round trip has become longer after this many longer samples in a row. One may be a hiccup.
+/// A round trip has become longer after this many clearly longer samples in a row. One may be a
+/// hiccup.
 const LONGER_SAMPLES_MIN: u8 = 3;
 
 /// The round trips without load. Any shorter sample lowers one at once, because load can only add
@@ -20,7 +22,7 @@ pub(super) struct UnloadedRoundTrips(BTreeMap<AcceptorId, UnloadedRoundTrip>);
 #[derive(Debug, Default)]
 struct UnloadedRoundTrip {
     time: Duration,
-    /// How many samples without load have been longer since the last shorter sample.
+    /// How many samples without load have been clearly longer since the last usual sample.
     longer_samples: u8,
     /// The shortest sample since the first of those.
     least_longer: Option<Duration>,
@@ -36,13 +38,16 @@ impl UnloadedRoundTrips {
         is_unloaded: bool,
     ) -> Duration {
         let known = self.0.entry(acceptor).or_default();
-        if is_unloaded || known.least_longer.is_some() {
-            known.longer_samples += u8::from(is_unloaded);
-            known.least_longer = Some(known.least_longer.map_or(sample, |it| it.min(sample)));
-        }
-        if sample <= known.time || known.longer_samples == LONGER_SAMPLES_MIN {
-            let time = known.least_longer.unwrap_or(sample);
+        if !is_clearly_faster(known.time, sample) {
+            let time = known.time.min(sample);
             *known = UnloadedRoundTrip { time, ..UnloadedRoundTrip::default() };
+        } else if is_unloaded || known.least_longer.is_some() {
+            let least = known.least_longer.map_or(sample, |least| least.min(sample));
+            known.least_longer = Some(least);
+            known.longer_samples += u8::from(is_unloaded);
+            if known.longer_samples == LONGER_SAMPLES_MIN {
+                *known = UnloadedRoundTrip { time: least, ..UnloadedRoundTrip::default() };
+            }
         }
         known.time
     }
@@ -67,5 +72,8 @@ mod tests {
         assert_eq!([add(90, false), add(90, false), add(90, false)], [0, 0, 0]);
         assert_eq!([add(50, true), add(40, false), add(60, true), add(70, true)], [0, 0, 0, 40]);
         assert_eq!([add(90, true), add(90, true), add(30, false), add(90, true)], [40, 40, 30, 30]);
+        // Samples that are only a little longer must not delay the next rise.
+        assert_eq!([add(31, true), add(32, true)], [30, 30]);
+        assert_eq!([add(90, true), add(90, true), add(90, true)], [30, 30, 90]);
     }
 }

@@ -46,7 +46,7 @@ impl Leading {
             && !planted(Bug::StayWhenSlow);
         let faster = write_time.filter(|_| is_allowed).map(|time| faster_proposers(shared, time));
         let faster = faster.filter(|faster| !faster.is_empty());
-        if faster.is_some() || (is_allowed && shared.probes.is_quorum_excused(&shared.cluster)) {
+        if faster.is_some() || (is_allowed && shared.probes.has_excused_delay()) {
             self.begin_drain_if_due(now);
         }
         let Some(faster) = faster else {
