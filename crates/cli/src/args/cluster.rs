@@ -83,6 +83,8 @@ pub enum MembersCommand {
     /// gone.
     Apply,
     /// Hand leadership to another proposer, for example before you stop the leader's machine.
+    ///
+    /// Until the next election, that leader does not hand over by itself, even if it becomes slow.
     Lead {
         /// The new leader: a proposer by name or id, or its machine.
         name: String,

@@ -269,7 +269,7 @@ mod tests {
         let (win, tie, loss) = ([None, Some(1), None], [Some(1); 3], [Some(1), None, None]);
         for setback in [&[loss][..], &[tie; 3]] {
             let mut ranking = Ranking::default();
-            for &times in [&[win; 7], setback, &[win; 7]].concat().iter() {
+            for times in [&[win; 7], setback, &[win; 7]].concat() {
                 compare(&mut ranking, times);
             }
             assert_eq!(order(&ranking, None).first(), Some(&1));

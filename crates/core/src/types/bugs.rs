@@ -749,6 +749,8 @@ bugs! {
     SucceedById,
     /// A leader appoints a proposer that has just started, although it knows that another is fast.
     AppointUnmeasured,
+    /// A leader forgets that a proposer is far while a near machine restarts.
+    ForgetSlowProposer,
     /// The leader takes its quorum for near, although the disk of the near acceptor hangs.
     CountHungDiskAsNear,
     /// A former leader that is refused runs phase 1 without asking whether there is a leader.

@@ -180,7 +180,9 @@ mod tests {
         let now = Instant::now();
         let mut syncs = RecentSyncs::default();
         let mut median_ms_after = |durations_ms: &[u64]| {
-            durations_ms.iter().for_each(|ms| syncs.push(now, Duration::from_millis(*ms)));
+            for &ms in durations_ms {
+                syncs.push(now, Duration::from_millis(ms));
+            }
             syncs.median(now).map(|median| median.as_millis())
         };
         assert_eq!(median_ms_after(&[900, 900]), None);

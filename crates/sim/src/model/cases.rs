@@ -485,4 +485,8 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::FinishWithChangedLog, play: takeover::first_seeds_hold::<200> },
     Case { bug: Bug::KeepOutdatedDecision, play: takeover::first_seeds_hold::<2_000> },
     Case { bug: Bug::SourceFinishesFirst, play: takeover::first_seeds_hold::<100> },
+    Case {
+        bug: Bug::ForgetSlowProposer,
+        play: leaders::a_near_machine_succeeds_a_leader_after_its_own_restart,
+    },
 ];

@@ -96,7 +96,7 @@ impl SlowLinks {
         let time = now.as_nanos() + SimRng::of_seed(connection_seed).random_range(0..period);
         let is_blocked =
             |nth: &u64| SimRng::of_seed(connection_seed ^ nth).random_ratio(percent, 100);
-        let last_blocked = (time / period..).take_while(is_blocked).last();
+        let last_blocked = (time / period..u64::MAX).take_while(is_blocked).last();
         Duration::from_nanos(last_blocked.map_or(0, |last| (last + 1) * period - time))
     }
 }

@@ -126,7 +126,9 @@ pub(crate) fn the_operators_leader_stays_until_the_next_election() {
     let others = [near, (far + 1) % 3].map(|place| node(PROPOSERS + place));
     traffic.world.pause_process(successor.node(), SECOND);
     traffic.run_for(2 * SECOND);
-    others.into_iter().for_each(|proposer| traffic.world.pause(proposer, 3 * SECOND));
+    for proposer in others {
+        traffic.world.pause(proposer, 3 * SECOND);
+    }
     traffic.run_for(4 * SECOND);
     assert_eq!(traffic.leader(), far, "the case lets the far machine lead again");
     traffic.run_for(ADAPTATION);
@@ -164,6 +166,29 @@ pub(crate) fn a_near_machine_succeeds_a_leader_after_a_restart() {
         traffic.world.crash(restarted);
         traffic.world.schedule(Duration::ZERO, Happening::Start(restarted));
         traffic.run_for(5 * SECOND / 2);
+        traffic.world.give(node(PROPOSERS + leader), Arrival::Leave);
+        traffic.run_for(2 * SECOND);
+        assert!(traffic.leader() != far, "the far machine takes over");
+    }
+}
+
+/// Likewise, but the whole near machine restarts, and the leader stops as soon as it is back.
+pub(crate) fn a_near_machine_succeeds_a_leader_after_its_own_restart() {
+    for (far_nth, back_for_ms) in [(1, 1200), (2, 1200), (1, 2500), (2, 2500), (1, 4000)] {
+        let mut traffic = NEAR.begin();
+        let leader = traffic.leader();
+        let far = (leader + far_nth) % 3;
+        traffic.world.options.far_machine = Some((far, FAR / 2));
+        traffic.run_for(ADAPTATION / 2);
+        let near = node(PROPOSERS + (leader + 3 - far_nth) % 3);
+        let machine: BTreeSet<_> =
+            traffic.world.neighbours(near).into_iter().chain([near]).collect();
+        traffic.avoid(&machine);
+        for id in machine {
+            traffic.world.crash(id);
+            traffic.world.schedule(2 * SECOND, Happening::Start(id));
+        }
+        traffic.run_for(2 * SECOND + Duration::from_millis(back_for_ms));
         traffic.world.give(node(PROPOSERS + leader), Arrival::Leave);
         traffic.run_for(2 * SECOND);
         assert!(traffic.leader() != far, "the far machine takes over");

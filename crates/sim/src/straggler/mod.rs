@@ -71,6 +71,9 @@ pub struct Comparison {
 }
 
 /// Runs one seed.
+///
+/// # Panics
+/// When there is nothing to choose from, which only a bug can cause.
 #[must_use]
 pub fn run(seed: u64, _keeps_story: bool) -> Run {
     let mut rng = SimRng::of_seed(seed);
@@ -119,7 +122,9 @@ impl Scene {
         let mut traffic = self.begin();
         let nodes = traffic.world.nodes_of(straggler);
         traffic.avoid(&nodes);
-        nodes.into_iter().for_each(|node| traffic.world.lose(node));
+        for node in nodes {
+            traffic.world.lose(node);
+        }
         traffic.run_for(ADAPTATION / 3);
         Comparison { slow, stopped: traffic.measure() }
     }

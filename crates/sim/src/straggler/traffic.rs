@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxosd_core::kv::{Op, Put, Request, Txn};
-use paxosd_core::types::{Instant, NodeId};
+use paxosd_core::types::{Instant, LearnerId, NodeId};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
@@ -63,7 +63,7 @@ impl Traffic {
     pub(super) fn new(world: World, seed: u64) -> Self {
         Self {
             gateways: world.clients().into_iter().collect(),
-            learners: world.learners().into_iter().map(|learner| learner.node()).collect(),
+            learners: world.learners().into_iter().map(LearnerId::node).collect(),
             world,
             rng: SimRng::of_seed(!seed),
             stalls: BTreeMap::new(),

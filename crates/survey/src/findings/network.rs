@@ -77,8 +77,9 @@ impl ClusterView<'_> {
             )
         } else {
             format!(
-                "A leader that slows most machines hands over by itself, unless \
-                 `leader.automatic_handover` is false. To move it now, run {command}."
+                "A leader that slows most machines hands over by itself within 30 s, unless it has \
+                 recently done so or `leader.automatic_handover` is false. To move it now, run \
+                 {command}; that leader then stays until the next election."
             )
         };
         Some(Finding {

@@ -67,7 +67,9 @@ fn a_slot_is_not_fetched_until_the_leader_says_that_it_is_chosen() {
     for first_news in [vec![vote(4, 1)], vec![proposed(1), vote(4, 1)]] {
         let mut host = Host::formed();
         host.receive(heartbeat(1));
-        first_news.into_iter().for_each(|message| _ = host.receive(message));
+        for message in first_news {
+            host.receive(message);
+        }
         for _ in 0..20 {
             host.advance(RESEND_MS);
             host.receive(heartbeat(1));

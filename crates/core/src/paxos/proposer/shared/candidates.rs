@@ -5,7 +5,7 @@
 //! whether a slow leader hands over. Safety depends on none of this: a wrong or missing report can
 //! only lead to a slower leader, or to two elections at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::report::Report;
@@ -32,6 +32,9 @@ pub(crate) struct Candidates {
     own_check: Option<u16>,
     /// A pessimistic estimate of the time of a write, for each proposer as the leader.
     write_times: BTreeMap<ProposerId, Duration>,
+    /// The proposers that were clearly slower than another when all reports were last complete. While
+    /// a near machine restarts, every quorum includes a far one, so all proposers look alike.
+    slow_when_complete: BTreeSet<ProposerId>,
 }
 
 impl Candidates {
@@ -102,7 +105,25 @@ impl Candidates {
             Some((leader, measurements.write_time(leader, Outlook::Pessimistic)?))
         };
         self.write_times = self.reports.keys().filter_map(write_time).collect();
-        measurements.write_time(me, Outlook::Optimistic)
+        let own_time = measurements.write_time(me, Outlook::Optimistic);
+        self.remember_slow_if_complete(cluster);
+        own_time
+    }
+
+    fn remember_slow_if_complete(&mut self, cluster: &Cluster) {
+        let acceptor_count = cluster.acceptors().len();
+        let has_complete_report = |proposer: &ProposerId| {
+            let report = self.reports.get(proposer);
+            report.is_some_and(|report| report.round_trips.len() == acceptor_count)
+        };
+        let proposers = cluster.peers().proposers.iter().chain(self.reports.keys());
+        if proposers.filter(|it| cluster.is_on_voting_machine(it.node())).all(has_complete_report) {
+            let proposers = self.reports.keys().copied();
+            let fastest = self.fastest_time(proposers.clone());
+            let is_slow =
+                |proposer: &ProposerId| self.time_if_slower_than(fastest, *proposer).is_some();
+            self.slow_when_complete = proposers.filter(is_slow).collect();
+        }
     }
 
     /// Returns the line that this proposer publishes.
@@ -126,7 +147,7 @@ impl Candidates {
 
     /// Returns the one of `proposers` that the leader `me` should appoint. A proposer without
     /// measurements has usually just started. It comes after those that are known to be about as
-    /// fast as the fastest, which may be `me`, and before the clearly slower ones.
+    /// fast as the fastest, which may be `me`, and before those that are or were clearly slower.
     pub(crate) fn best_successor(
         &self,
         me: ProposerId,
@@ -136,7 +157,13 @@ impl Candidates {
         let fastest = self.fastest_time(proposers.iter().copied().chain([me]));
         proposers.into_iter().min_by_key(|&proposer| {
             let is_slow = self.time_if_slower_than(fastest, proposer).is_some();
-            (is_slow, self.write_time(proposer).is_none() && !planted(Bug::AppointUnmeasured))
+            let was_slow =
+                self.slow_when_complete.contains(&proposer) && !planted(Bug::ForgetSlowProposer);
+            (
+                is_slow,
+                was_slow,
+                self.write_time(proposer).is_none() && !planted(Bug::AppointUnmeasured),
+            )
         })
     }
 

@@ -48,6 +48,15 @@ pub(crate) struct Probes {
     lateness: Samples,
     /// The acceptors whose last sample was clearly shortened because of the load.
     excused: BTreeSet<AcceptorId>,
+    awaited: AwaitedRound,
+}
+
+/// The round whose replies a drain waits for.
+#[derive(Debug, Default)]
+struct AwaitedRound {
+    /// `None` until the round is sent.
+    nonce: Option<u64>,
+    replies: usize,
 }
 
 /// The delay that a leader's waiting work can explain. The default value is that of a follower.
@@ -123,6 +132,16 @@ impl Probes {
         !self.excused.is_empty()
     }
 
+    /// Begins to count the replies to the next round.
+    pub(crate) fn await_next_round(&mut self) {
+        self.awaited = AwaitedRound::default();
+    }
+
+    /// Returns how many acceptors have answered the round after [`Self::await_next_round`].
+    pub(crate) const fn replies_to_awaited_round(&self) -> usize {
+        self.awaited.replies
+    }
+
     /// Sends a round, and plans the next one. `by_load` is the delay that the load of this proposer
     /// can explain now.
     pub(crate) fn send_round(
@@ -141,6 +160,7 @@ impl Probes {
         }
 
         let nonce = random.next_nonce();
+        self.awaited.nonce.get_or_insert(nonce);
         let connected: Vec<AcceptorId> = cluster.connected_acceptors().collect();
         for &acceptor in &connected {
             let probe = ToPreVoteResponder::IsLeaderAlive { nonce };
@@ -166,6 +186,7 @@ impl Probes {
         by_load: LoadDelay,
     ) -> Option<Duration> {
         let (elapsed, delays) = self.times.on_reply(now, nonce, acceptor)?;
+        self.awaited.replies += usize::from(self.awaited.nonce == Some(nonce));
         let RoundDelays { lateness, by_load: at_request } = delays;
         let without_links = elapsed.saturating_sub(at_request.on_links.max(by_load.on_links));
         let on_cpu = at_request.on_cpu.max(by_load.on_cpu);

@@ -123,7 +123,7 @@ fn only_an_operators_appointment_pins_the_successor() {
         }
         let appointment = old.step(Input::Leave).into_iter().find_map(|effect| match effect {
             Effect::Send(Outbound::Proposer(_, resign @ ToProposer::Resign { .. })) => Some(resign),
-            _ => None,
+            Effect::Send(_) | Effect::Event(_) | Effect::Epoch(_) | Effect::Left => None,
         });
 
         let mut new = Lab::following();
