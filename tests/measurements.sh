@@ -41,6 +41,7 @@ compare --slow-machines --adaptation-seconds 1 --seconds 1
 compare --grown 3000000 --seconds 1
 scripts/join.sh 1000000
 scripts/keys.py --keys 20000 --overwrite-s 1
+scripts/events.py --events 40000
 scripts/distance.py --writes 10 --rounds 1
 scripts/archive.sh 16 1
 scripts/takeover.py --megabytes 1

@@ -1,6 +1,8 @@
 """Runs the recipes of docs/use/recipes.md, and kills and pauses their programs.
 
 Usage: recipes.py URL...
+
+With RECIPES_AFTER_RETENTION=1, the oldest values of the cluster must be deleted.
 """
 
 from __future__ import annotations
@@ -127,12 +129,24 @@ def outbox() -> None:
     assert [it for at, it in enumerate(values, 1002) if at not in events] == list(range(30))
 
 
+def outbox_after_retention() -> None:
+    """A new relay fails instead of skipping the orders that it can no longer read."""
+    page["place_order"](1, 1)
+    try:
+        page["relay"]("mail", lambda *_: sys.exit("the relay has skipped the deleted values"))
+    except LookupError as error:
+        assert "deleted" in str(error), error
+
+
 def main() -> None:
     """Fail if a recipe does not hold, or takes more than two minutes."""
     signal.signal(signal.SIGALRM, lambda *_: sys.exit("the recipes took too long"))
     signal.alarm(120)
     exec("".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)), page)
     page["URLS"][:] = sys.argv[1:]
+    if os.environ.get("RECIPES_AFTER_RETENTION"):
+        outbox_after_retention()
+        return
     try:
         registry()
         election()

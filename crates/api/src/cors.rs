@@ -14,8 +14,9 @@ use paxosd_http::Body;
 const ALLOWED_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
 
 /// The response headers that a page may read, in addition to those that CORS always allows.
-const EXPOSED_HEADERS: HeaderValue =
-    HeaderValue::from_static("ETag, Retry-After, Paxos-Served-By, Paxos-Progress-Ms");
+const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
+    "ETag, Retry-After, Paxos-Served-By, Paxos-Progress-Ms, Paxos-History, Paxos-Oldest-Index",
+);
 
 /// How long a browser may cache the response to a preflight request, in seconds.
 const PREFLIGHT_MAX_AGE_S: u32 = 600;

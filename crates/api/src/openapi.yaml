@@ -703,6 +703,11 @@ paths:
           in: query
           description: Wait until this index is delivered.
           schema: {$ref: "#/components/schemas/Count"}
+        - &unnamed
+          name: filter
+          in: query
+          description: Leaves out the values that have a name.
+          schema: {enum: [unnamed]}
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/timeout"
@@ -716,6 +721,16 @@ paths:
                 required: [values, first_index, next_index, delivered_index, consistency]
                 properties:
                   values: {type: array, items: {}}
+                  keys:
+                    description: The names of the values in this range that have one.
+                    type: array
+                    items:
+                      type: object
+                      required: [index]
+                      properties:
+                        index: {$ref: "#/components/schemas/Count"}
+                        key: {type: string}
+                        key_base64: {type: string, contentEncoding: base64}
                   first_index: {$ref: "#/components/schemas/Count"}
                   next_index: {$ref: "#/components/schemas/Count"}
                   delivered_index: {$ref: "#/components/schemas/Count"}
@@ -754,14 +769,64 @@ paths:
           in: query
           description: The first index. By default, the next new value.
           schema: {$ref: "#/components/schemas/Count"}
+        - &cursor
+          name: cursor
+          in: query
+          description: Continue at this cursor of a page or a stream.
+          schema: {type: string}
+        - &cursors
+          name: cursors
+          in: query
+          description: The ids of a stream are cursors, with which a restore is noticed.
+          schema: {type: boolean}
+        - &caught-up
+          name: caught_up
+          in: query
+          description: A stream sends the event `caught-up` after the values that already exist.
+          schema: {type: boolean}
+        - *unnamed
         - $ref: "#/components/parameters/lastEventId"
       responses:
         "200":
-          description: Server-sent events. The id of each is its index.
+          description: Server-sent events. The id of each is its index, or a cursor.
           content: {text/event-stream: {schema: {$ref: "#/components/schemas/ValueEvent"}}}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
   /events:
+    post:
+      operationId: appendEvent
+      summary: Append one value with a name
+      tags: [list]
+      parameters:
+        - *once
+        - $ref: "#/components/parameters/timeout"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [value]
+              oneOf: [{required: [key]}, {required: [key_base64]}]
+              properties:
+                key: {type: string, minLength: 1}
+                key_base64: {type: string, minLength: 1, contentEncoding: base64}
+                value: {not: {type: "null"}}
+            example: {key: carts/17, value: {added: tea}}
+      responses:
+        "200":
+          description: The event is stored.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [index]
+                properties:
+                  index: {$ref: "#/components/schemas/Count"}
+                  repeated: {$ref: "#/components/schemas/Repeated"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+        default: {$ref: "#/components/responses/Problem"}
     get:
       operationId: readEvents
       summary: Read or follow the values of the list by their names
@@ -773,7 +838,22 @@ paths:
           in: query
           description: The first index. By default the oldest one, and for a stream the next one.
           schema: {$ref: "#/components/schemas/Count"}
-        - {name: cursor, in: query, description: That of the last page., schema: {type: string}}
+        - *cursor
+        - name: since
+          in: query
+          description: Leaves out the events from before this time.
+          schema: {type: string, format: date-time}
+        - name: last
+          in: query
+          description: Begin with the newest so many events.
+          schema: {type: integer, minimum: 1}
+        - {name: reverse, in: query, description: Newest event first., schema: {type: boolean}}
+        - name: complete
+          in: query
+          description: Fail with 410 if retention may have deleted some of the events.
+          schema: {type: boolean}
+        - *cursors
+        - *caught-up
         - name: wait_ms
           in: query
           description: How long a page waits for an event, up to 50 s.
@@ -807,6 +887,10 @@ paths:
                         value: {}
                   next_index: {$ref: "#/components/schemas/Count"}
                   delivered_index: {$ref: "#/components/schemas/Count"}
+                  oldest_index:
+                    description: Where the list begins. Above 1, older values are deleted.
+                    $ref: "#/components/schemas/Count"
+                  more: {type: boolean, description: "In reverse, whether older events may follow."}
                   cursor: {type: string}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
@@ -831,6 +915,8 @@ paths:
                       required: [index, value, request_id, learner_id, proposal_number]
                       properties:
                         index: {$ref: "#/components/schemas/Count"}
+                        key: {type: string}
+                        key_base64: {type: string, contentEncoding: base64}
                         value: {}
                         request_id: {type: string}
                         learner_id: {type: integer}
@@ -1214,8 +1300,8 @@ components:
     lastEventId:
       name: Last-Event-ID
       in: header
-      description: Continue after this event.
-      schema: {$ref: "#/components/schemas/Count"}
+      description: Continue after this event. The id is a number, or a cursor of the list.
+      schema: {type: string, pattern: "^[0-9]+(-[0-9a-f]{32})?$"}
   responses:
     UsersChanged:
       description: The change is in the log. `in_force` is false while callers need no token.
@@ -1356,6 +1442,8 @@ components:
       required: [index, value, slot, proposal_number, request_id, client_id, timestamp]
       properties:
         index: {$ref: "#/components/schemas/Count"}
+        key: {type: string, description: The name of an event.}
+        key_base64: {type: string, contentEncoding: base64}
         value: {}
         slot: {$ref: "#/components/schemas/Count"}
         proposal_number: {$ref: "#/components/schemas/Count"}
@@ -1472,6 +1560,7 @@ components:
         index: {$ref: "#/components/schemas/Count"}
         first_index: {$ref: "#/components/schemas/Count"}
         last_index: {$ref: "#/components/schemas/Count"}
+        warning: {type: string, description: Says that a `key` in the body was ignored.}
         slot: {$ref: "#/components/schemas/Count"}
         proposer_id: {type: integer}
         proposal_number: {$ref: "#/components/schemas/Count"}
@@ -1502,6 +1591,9 @@ components:
         hint: {type: string, description: What to do.}
         outcome: {enum: [applied, not_applied, pending, unknown]}
         request_id: {type: string}
+        resume_index:
+          description: The index from which a reader of the list can go on.
+          $ref: "#/components/schemas/Count"
         leader: {type: [integer, "null"]}
         quorum: {$ref: "#/components/schemas/Quorum"}
         repeated: {$ref: "#/components/schemas/Repeated"}

@@ -61,7 +61,7 @@ const HINT_USE_WATCH: &str = "GET /watch/keys waits for changes";
 const HINT_KEY_PAGE_OPTIONS: &str =
     "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
 const HINT_EVENT_OPTIONS: &str =
-    "choose events with key=NAME or prefix=TEXT, and from=INDEX or cursor=";
+    "choose events with key=NAME or prefix=TEXT, and from=INDEX, since=TIME, last=N or cursor=";
 const HINT_HISTORY_OPTIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
 
 /// Which query options one call supports, and which it rejects.
@@ -256,7 +256,7 @@ const APPEND_TO_LIST_RULES: OptionRules = OptionRules {
 
 /// The query options that a read of the list of values supports and rejects.
 const READ_LIST_RULES: OptionRules = OptionRules {
-    supported: &["from", "after", "limit"],
+    supported: &["from", "after", "limit", "filter"],
     rejected: &[
         (SELECTION_OPTIONS, "choose values with from=INDEX and limit=N"),
         ("index fromindex firstindex nextindex", "choose values with from=INDEX and limit=N"),
@@ -280,7 +280,7 @@ const CHANGE_USER_RULES: OptionRules = OptionRules {
 
 /// The query options that a watch of the list of values supports and rejects.
 const WATCH_LIST_RULES: OptionRules = OptionRules {
-    supported: &["from"],
+    supported: &["from", "cursor", "filter"],
     rejected: &[
         (SELECTION_OPTIONS, "write from=INDEX, the first value to get; the stream has no end"),
         ("index fromindex waitindex lasteventid", "write from=INDEX, the first value to get"),
@@ -292,14 +292,25 @@ const WATCH_LIST_RULES: OptionRules = OptionRules {
 
 /// The query options that `GET /events` supports and rejects.
 const READ_EVENTS_RULES: OptionRules = OptionRules {
-    supported: &["key", "prefix", "from", "cursor", "limit"],
+    supported: &["key", "prefix", "from", "cursor", "limit", "since", "last", "reverse"],
     rejected: &[
         (SELECTION_OPTIONS, HINT_EVENT_OPTIONS),
         (MANY_KEYS_OPTIONS, HINT_EVENT_OPTIONS),
         ("name names fromindex nextindex lasteventid", HINT_EVENT_OPTIONS),
-        (ORDER_OPTIONS, "events come in the order of the list"),
+        (ORDER_OPTIONS, "reverse=true returns the newest event first, and last=N the newest N"),
         (PAST_REVISION_OPTIONS, "the list has indices, not revisions; write from=INDEX"),
         (WAIT_OPTIONS, "wait_ms=N waits for an event, and stream=true follows them"),
+    ],
+};
+
+/// The query options that `POST /events` supports and rejects.
+const APPEND_EVENT_RULES: OptionRules = OptionRules {
+    supported: &[],
+    rejected: &[
+        ("key keybase64 name prefix value", "send the body {\"key\": NAME, \"value\": …}"),
+        (CONDITION_OPTIONS, "POST /txn appends on a condition"),
+        ("idempotencykey requestid", "send Idempotency-Key as a header"),
+        (LIFETIME_OPTIONS, "values of the list have no lifetime of their own; keys have leases"),
     ],
 };
 
@@ -352,6 +363,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Opti
         Endpoint::Read | Endpoint::GetValues => &READ_LIST_RULES,
         Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST_RULES,
         Endpoint::Events => &READ_EVENTS_RULES,
+        Endpoint::AppendEvent => &APPEND_EVENT_RULES,
         _ => return None,
     })
 }

@@ -212,6 +212,8 @@ impl Service for PortService {
             request.extensions_mut().insert(ListedWebsite);
         }
         let is_resumed_watch = event_source::is_resumed_watch(&request);
+        let last_event_id =
+            method.is_safe().then(|| event_source::last_event_id(&request).cloned()).flatten();
         let mut guard_receiver = self.shared.access.guards();
         let (route, (result, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {
@@ -250,6 +252,9 @@ impl Service for PortService {
         let mut response = result.unwrap_or_else(Problem::into_response);
         if is_resumed_watch {
             response = event_source::temporary_error_to_retry_stream(response);
+        }
+        if let Some(id) = last_event_id {
+            response = event_source::repeat_position(&id, response);
         }
         if uri.query().is_some() && Query::of(&uri).flag("pretty", false).unwrap_or(true) {
             response = pretty(response);

@@ -262,7 +262,7 @@ impl Services {
                 )
             }
             Endpoint::GetResponses => {
-                Box::pin(expect_role_service(self.list.as_ref()).get_responses())
+                Box::pin(async { Ok(expect_role_service(self.list.as_ref()).get_responses()) })
             }
             Endpoint::Keys => Box::pin(async move {
                 expect_role_service(self.store.as_ref()).keys(scope, &request).await
@@ -304,6 +304,9 @@ impl Services {
             Endpoint::StoreSummary => {
                 Box::pin(expect_role_service(self.store.as_ref()).store_summary())
             }
+            Endpoint::AppendEvent => boxed(move || {
+                expect_role_service(self.kv.as_ref()).append_event(admission, request)
+            }),
             Endpoint::Txn => {
                 boxed(move || expect_role_service(self.kv.as_ref()).txn(admission, request))
             }

@@ -171,7 +171,7 @@ impl Transport for ReqwestTransport {
             let mut received = sent.await.map_err(|error| self.classify_error(&error))?;
             let status = received.status();
             let headers = std::mem::take(received.headers_mut());
-            let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, root_cause(&error));
+            let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, describe_cause(&error));
             let mut response = Response::new(received.bytes_stream().map_err(broken).boxed());
             *response.status_mut() = status;
             *response.headers_mut() = headers;
@@ -184,34 +184,44 @@ impl ReqwestTransport {
     /// Converts an error of reqwest. Only a failure to connect proves that nothing was sent.
     fn classify_error(&self, error: &reqwest::Error) -> Error {
         let node = describe_node(self);
-        let cause = root_cause(error);
+        let why = describe_cause(error);
         let is_certificate_rejected = matches!(
-            cause.downcast_ref(),
+            root_cause(error).downcast_ref(),
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
         );
         let kind = |usual| if is_certificate_rejected { ErrorKind::Certificate } else { usual };
         if error.is_connect() {
-            Error::not_sent(kind(ErrorKind::Unreachable), format!("cannot reach {node}: {cause}"))
+            Error::not_sent(kind(ErrorKind::Unreachable), format!("cannot reach {node}: {why}"))
         } else {
-            Error::maybe_sent(
-                kind(ErrorKind::NoResponse),
-                format!("{node} did not answer: {cause}"),
-            )
+            Error::maybe_sent(kind(ErrorKind::NoResponse), format!("{node} did not answer: {why}"))
         }
     }
 }
 
+/// Describes why a request has failed.
+fn describe_cause(error: &reqwest::Error) -> String {
+    // rustls describes a closed connection with the address of its manual.
+    let is_closed = causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::UnexpectedEof);
+    if is_closed { "the connection was closed".to_owned() } else { root_cause(error).to_string() }
+}
+
 /// Returns the innermost source of `error`, which has the most specific message.
 fn root_cause(error: &reqwest::Error) -> &(dyn StdError + 'static) {
+    causes(error).last().unwrap_or(error)
+}
+
+/// Returns `error` and all its sources, from the outside in.
+fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
     let first: &(dyn StdError + 'static) = error;
-    let causes = iter::successors(Some(first), |&error| {
+    iter::successors(Some(first), |&error| {
         // `io::Error::source` skips the error that it wraps, so unwrap that error explicitly.
         match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
             Some(wrapped) => Some(wrapped),
             None => error.source(),
         }
-    });
-    causes.last().unwrap_or(first)
+    })
 }
 
 fn invalid_input_error(message: impl fmt::Display) -> Error {

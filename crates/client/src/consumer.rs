@@ -37,7 +37,8 @@ impl Client {
     /// ```
     pub fn consume(&self, name: impl AsRef<[u8]>, prefix: impl AsRef<[u8]>) -> Consumer {
         let [name, prefix] = [name.as_ref(), prefix.as_ref()].map(Bytes::copy_from_slice);
-        Consumer { client: self.with_stale_reads(false), position_key: name, prefix, reader: None }
+        let client = self.with_stale_reads(false);
+        Consumer { client, position_key: name, prefix, must_be_complete: false, reader: None }
     }
 }
 
@@ -54,6 +55,8 @@ pub struct Consumer {
     position_key: Bytes,
     /// The consumer reads the events whose names begin with this prefix.
     prefix: Bytes,
+    /// Whether a consumer without a stored position fails if the oldest values are deleted.
+    must_be_complete: bool,
     /// The reader with which `next` searches for events. It is kept only until an event is found.
     /// If it is `None`, `next` loads the stored position again.
     reader: Option<PositionedReader>,
@@ -78,6 +81,8 @@ struct PositionedReader {
 pub struct EventBatch {
     /// Between 1 and 100 events, in the order of the list.
     pub events: Vec<Event>,
+    /// The index at which the list begins, as in [`EventsPage`](crate::EventsPage::oldest_index).
+    pub oldest_index: Option<u64>,
     /// The revision of the key that stores the consumer's position. A commit fails if that key has
     /// changed since.
     position_key_revision: u64,
@@ -86,6 +91,12 @@ pub struct EventBatch {
 }
 
 impl Consumer {
+    /// Makes a consumer without a stored position fail with [`ErrorKind::Gone`] if retention has
+    /// deleted the oldest values. Otherwise it starts at the oldest event that is left.
+    pub fn complete(self) -> Self {
+        Self { must_be_complete: true, ..self }
+    }
+
     /// Waits for the next events after the stored position. Returns the same events again until
     /// they are committed. You may drop this future, and you may call it again after a temporary
     /// error.
@@ -119,6 +130,7 @@ impl Consumer {
             };
             let batch = EventBatch {
                 events: page.events,
+                oldest_index: page.oldest_index,
                 position_key_revision: revision,
                 next_cursor: page.cursor,
             };
@@ -160,7 +172,7 @@ impl Consumer {
         let events = self.client.events(&self.prefix).with_page_limit(BATCH_EVENTS_MAX).follow();
         let Some(key) = self.client.get(&self.position_key).await? else {
             return Ok(PositionedReader {
-                events,
+                events: if self.must_be_complete { events.complete() } else { events },
                 position_key_revision: 0,
                 stored_index: 0,
                 loaded_at: Instant::now(),

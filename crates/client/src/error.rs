@@ -115,6 +115,13 @@ impl Error {
         Some(skipped.first_index..skipped.last_index.saturating_add(1)).filter(|it| !it.is_empty())
     }
 
+    /// If retention or a restore has stopped a reader of the list, returns the index from which it
+    /// gets all values that still exist and may be new to it. It may get some values again.
+    #[must_use]
+    pub fn resume_index(&self) -> Option<u64> {
+        self.problem()?.resume_index
+    }
+
     /// Returns what went wrong.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {

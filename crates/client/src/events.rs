@@ -1,16 +1,45 @@
 //! Reads events, which are values of the list that have a name, page by page from any node.
 
+use std::time::{Duration, SystemTime};
+
+use serde::Serialize;
 use tokio::time::sleep;
 
 use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::Call;
 use crate::values::{LONG_POLL_TIMEOUT_MAX, LONG_POLL_TIMEOUT_MIN};
 use crate::wire::url_encode;
-use crate::{Client, EventsPage, Response, Result};
+use crate::{Client, Error, ErrorKind, EventsPage, Op, Response, Result, Txn, TxnResult};
+
+/// The last second of the year 9999, after which RFC 3339 has no times.
+const UNIX_TIME_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 impl Client {
+    /// Appends `value` to the list as an event with this `name`, and returns its index. The event is
+    /// stored at most once, even if the client retries the call on other nodes. The caller needs the
+    /// permission to write the key `name`.
+    pub async fn append_event(
+        &self,
+        name: impl AsRef<[u8]>,
+        value: &(impl Serialize + ?Sized),
+    ) -> Result<u64> {
+        appended_index(&self.txn(&Txn::new().then(Op::event(name, value)?)).await?.into_inner())
+    }
+
+    /// Like [`Client::append_event`], but with your own idempotency key. After any error, you can
+    /// safely repeat the call with the same key, even from another process.
+    pub async fn append_event_once(
+        &self,
+        key: &str,
+        name: impl AsRef<[u8]>,
+        value: &(impl Serialize + ?Sized),
+    ) -> Result<u64> {
+        let txn = Txn::new().then(Op::event(name, value)?);
+        appended_index(&self.txn_once(key, &txn).await?.into_inner())
+    }
+
     /// Returns a reader of the events whose names begin with `prefix`, starting at the oldest
-    /// event. [`Op::event`](crate::Op::event) appends events.
+    /// event. [`Client::append_event`] and [`Op::event`] append events.
     pub fn events(&self, prefix: impl AsRef<[u8]>) -> Events {
         Events::new(self, "prefix", prefix.as_ref())
     }
@@ -26,6 +55,7 @@ impl Client {
 /// read its first page.
 #[derive(Debug)]
 #[must_use = "it reads nothing until you call `next_page`"]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Events {
     client: Client,
     /// The request for a page, without the `from` or `cursor` parameter that says where to start.
@@ -34,6 +64,14 @@ pub struct Events {
     start_index: Option<u64>,
     /// The position after the previous page, at which the next page starts.
     cursor: Option<String>,
+    /// How many of the newest events the reader begins with, if the caller has set that.
+    last_count: Option<usize>,
+    /// The time before which events are left out, in the format of RFC 3339.
+    since: Option<String>,
+    /// Whether the reader moves from newer events to older ones.
+    is_reverse: bool,
+    /// Whether the reader fails if retention may have deleted some of its events.
+    must_be_complete: bool,
     /// Whether the reader waits for new events at the end of the list, instead of ending.
     follows_list_end: bool,
     /// The newest index of the list when the first page was read. The reader ends there, unless it
@@ -60,6 +98,10 @@ impl Events {
             page_request: call,
             start_index: None,
             cursor: None,
+            last_count: None,
+            since: None,
+            is_reverse: false,
+            must_be_complete: false,
             follows_list_end: false,
             last_index_at_start: None,
             has_ended: false,
@@ -76,6 +118,35 @@ impl Events {
     /// Continues after the page that had this [`EventsPage::cursor`].
     pub fn after(self, cursor: &str) -> Self {
         Self { start_index: None, cursor: Some(cursor.to_owned()), ..self }
+    }
+
+    /// Makes the reader start with the newest `count` events, unless it has a position.
+    pub fn last(self, count: usize) -> Self {
+        Self { last_count: Some(count), ..self }
+    }
+
+    /// Leaves out the events whose [`time`](crate::Event::time) is before `time`.
+    pub fn since(self, time: SystemTime) -> Self {
+        let time = time.clamp(SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + UNIX_TIME_MAX);
+        Self { since: Some(humantime::format_rfc3339_millis(time).to_string()), ..self }
+    }
+
+    /// Reads from the newest event, or from the reader's position, towards the oldest event. The
+    /// reader ends there, even if you call [`follow`](Self::follow).
+    pub fn reverse(self) -> Self {
+        Self { is_reverse: true, ..self }
+    }
+
+    /// Makes the reader fail with [`ErrorKind::Gone`] if retention has deleted values that may have
+    /// been among its events. Otherwise only [`EventsPage::oldest_index`] shows that.
+    pub fn complete(self) -> Self {
+        Self { must_be_complete: true, ..self }
+    }
+
+    /// Returns whether the reader has returned all events that existed when it read its first page.
+    #[must_use]
+    pub const fn is_caught_up(&self) -> bool {
+        self.has_ended
     }
 
     /// Makes the reader wait for new events instead of ending at the newest one. It also keeps
@@ -103,7 +174,7 @@ impl Events {
     /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost values that the
     /// reader had already passed.
     pub async fn next_page(&mut self) -> Result<Option<Response<EventsPage>>> {
-        if self.has_ended && !self.follows_list_end {
+        if self.has_ended && (self.is_reverse || !self.follows_list_end) {
             return Ok(None);
         }
         // If the caller cancelled the previous `next_page` future, ask the node to respond at once
@@ -111,15 +182,7 @@ impl Events {
         // would never advance the cursor.
         let waits = self.follows_list_end && std::mem::take(&mut self.may_long_poll);
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
-        let call = self
-            .page_request
-            .clone()
-            .with_query_parameter("from", self.start_index)
-            .with_query_parameter("wait_ms", wait_ms);
-        let call = call.with_query_parameter(
-            "cursor",
-            self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes())),
-        );
+        let call = self.next_page_request().with_query_parameter("wait_ms", wait_ms);
         let page: Response<EventsPage> = loop {
             match self.client.call(call.clone()).await {
                 Err(error) if self.follows_list_end && self.client.should_retry_after(&error) => {
@@ -133,8 +196,30 @@ impl Events {
         self.start_index = None;
         self.cursor = Some(page.cursor.clone());
         self.may_long_poll = true;
-        self.has_ended =
-            page.next_index > *self.last_index_at_start.get_or_insert(page.delivered_index);
+        let last_index = *self.last_index_at_start.get_or_insert(page.delivered_index);
+        self.has_ended = if self.is_reverse { !page.more } else { page.next_index > last_index };
         Ok(Some(page))
     }
+
+    fn next_page_request(&self) -> Call {
+        let is_plain = self.last_count.is_none() && self.since.is_none() && !self.is_reverse;
+        // Older nodes ignore `complete`, but they too refuse to read from a deleted index.
+        let needs_first = self.must_be_complete && is_plain && self.cursor.is_none();
+        let from = self.start_index.or(needs_first.then_some(1));
+        let cursor = self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes()));
+        self.page_request
+            .clone()
+            .with_query_parameter("from", from)
+            .with_query_parameter("cursor", cursor)
+            .with_query_parameter("last", self.last_count.filter(|_| from.is_none()))
+            .with_query_parameter("since", self.since.as_ref())
+            .with_query_parameter("reverse", self.is_reverse.then_some(true))
+            .with_query_parameter("complete", (self.must_be_complete && !is_plain).then_some(true))
+    }
+}
+
+/// Returns the index of the event that a transaction with one append has stored.
+fn appended_index(result: &TxnResult) -> Result<u64> {
+    let index = result.results.first().and_then(|appended| appended.index);
+    index.ok_or_else(|| Error::new(ErrorKind::InvalidResponse, "the answer has no index"))
 }

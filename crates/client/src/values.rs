@@ -49,6 +49,7 @@ impl Client {
             next_index: from.max(1),
             end_index: u64::MAX,
             follows_list_end: false,
+            omits_named: false,
             next_page_length: FIRST_PAGE_VALUES,
             page_length_max: PAGE_VALUES_MAX,
             last_index_at_start: None,
@@ -100,6 +101,8 @@ pub struct Values {
     end_index: u64,
     /// Whether the reader waits for new values at the end of the list, instead of ending.
     follows_list_end: bool,
+    /// Whether the reader leaves out the values that have a name.
+    omits_named: bool,
     /// How many values to ask for next.
     next_page_length: u64,
     /// The upper bound for `next_page_length`. Lowered when the nodes refuse a page with more
@@ -131,6 +134,12 @@ impl Values {
         // node for later calls. Give this reader its own record of the preferred node, so that the
         // client's other calls are not affected.
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
+    }
+
+    /// Leaves out the values that have a name, which are [events](Client::events). Those values still
+    /// count towards a [`limit`](Self::limit). This needs nodes of 0.5.0 or later.
+    pub fn unnamed(self) -> Self {
+        Self { omits_named: true, ..self }
     }
 
     /// Continues an earlier reader, so that a restore between the two readers is detected too.
@@ -172,12 +181,13 @@ impl Values {
             return Err(Error::new(ErrorKind::InvalidResponse, message));
         }
         self.last_index_at_start.get_or_insert(page.delivered_index);
-        if page.values.is_empty() && !self.follows_list_end {
+        let is_empty = page.next_index() == page.first_index;
+        if is_empty && !self.follows_list_end {
             self.end_index = self.next_index;
         }
         self.adapt_page_size(page.next_index() - self.next_index, page.json().len());
         self.next_index = page.next_index();
-        if !page.values.is_empty() {
+        if !is_empty {
             self.last_read_value = LastReadValue::after(&page);
         }
         Ok(Some(page))
@@ -326,6 +336,7 @@ impl Values {
             self.client.list_read_call(Some(self.next_index)).with_query_parameter("after", after);
         let mut call = call
             .with_stale_consistency(self.client.allows_stale_reads || after.is_some())
+            .with_query_parameter("filter", self.omits_named.then_some("unnamed"))
             .with_query_parameter("limit", Some(count));
         if count > 1 {
             call.response_bytes_max = PAGE_BYTES_MAX;

@@ -9,6 +9,8 @@
 //! - [`watch`]: delivers changes of keys to their watchers.
 //! - [`reads`]: chooses the learner that serves a read for a client node.
 //! - [`paxos`]: the protocol: proposers, acceptors, learners, gateways and the journal.
+//! - `resume`: where a reader of the list goes on, after retention or a restore.
+//! - `name_index`: finds the events of the list by their names.
 //! - [`backup`]: backups and archives, and how a new cluster starts from them.
 //! - [`gossip`]: which nodes exist, and which one seems to lead. Safety never depends on gossip.
 //! - `rollout`: when a pod on Kubernetes may start, restart or stop.
@@ -18,8 +20,12 @@
 pub mod backup;
 pub mod gossip;
 pub mod kv;
+#[doc(hidden)]
+pub mod name_index;
 pub mod paxos;
 pub mod reads;
+#[doc(hidden)]
+pub mod resume;
 #[doc(hidden)]
 pub mod rollout;
 #[doc(hidden)]

@@ -106,21 +106,25 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let key = KeyRequest { key: "key".to_owned(), value: String::new() };
     let pair = KeyRequest { value: "x".repeat(100), ..key.clone() };
     let put = || grpc_ok(grpc.call("/etcdserverpb.KV/Put", &pair).whole());
+    let event = json!({ "then": [{ "append": { "key": "name", "value": pair.value } }] });
 
-    let [puts, http_puts, sends, gets, http_gets, idle] = machines.rounds([
+    let [puts, http_puts, sends, appends, gets, http_gets, idle] = machines.rounds([
         (&mut &put, WRITES),
         (&mut || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value)), WRITES),
         (&mut || http_ok(http.send(&pair.value)), WRITES),
+        (&mut || http_ok(http.post("/txn", &event)), WRITES),
         (&mut || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole()), READS),
         (&mut || http_ok(http.get("/keys/key")), READS),
         (&mut || Ok(()), WRITES),
     ])?;
-    check_gossip([&puts, &http_puts, &sends, &gets, &http_gets, &idle].into_iter().flatten())?;
+    let scenarios = [&puts, &http_puts, &sends, &appends, &gets, &http_gets, &idle];
+    check_gossip(scenarios.into_iter().flatten())?;
     table.add("put with gRPC", per_call(&puts, &idle)?);
     table.add("put with HTTP", per_call(&http_puts, &idle)?);
     table.add("get with gRPC", per_call(&gets, &idle)?);
     table.add("get with HTTP", per_call(&http_gets, &idle)?);
     table.add("/send", per_call(&sends, &idle)?);
+    table.add("append of an event", per_call(&appends, &idle)?);
 
     let create = WatchRequest { create: Some(key.clone()) };
     let watch = |_| connect().stream("/etcdserverpb.Watch/Watch", &create);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Response;
-use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, PollSemaphore, WaitForCancellationFutureOwned};
@@ -27,6 +27,8 @@ pub const HEARTBEAT_TEXT: Bytes = Bytes::from_static(b": still here\n\n");
 /// interval that the reader requested. The value is that interval in milliseconds. The reader can
 /// then treat a few seconds of silence as a failure.
 pub const PROGRESS_MS: HeaderName = HeaderName::from_static("paxos-progress-ms");
+
+const MEDIA_TYPE: &str = "text/event-stream";
 
 /// Queued events are batched into one chunk until it has this many bytes.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -96,7 +98,7 @@ pub fn respond(events: mpsc::Receiver<Event>, shutdown: &CancellationToken) -> R
 pub fn stream(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     unbuffered(response)
 }
@@ -106,6 +108,39 @@ pub fn stream(body: Body) -> Response<Body> {
 pub fn unbuffered(mut response: Response<Body>) -> Response<Body> {
     response.headers_mut().insert(NGINX_BUFFERING_HEADER, HeaderValue::from_static("no"));
     response
+}
+
+/// Returns whether a response with these `headers` is a stream of events.
+#[doc(hidden)]
+#[must_use]
+pub fn is_stream(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|media_type| media_type == MEDIA_TYPE)
+}
+
+/// Returns whether the `Accept` header of a request prefers a stream of events to JSON (RFC 9110,
+/// section 12.5.1). The header must name the stream. If it names both alike, JSON is chosen.
+#[doc(hidden)]
+#[must_use]
+pub fn is_preferred(headers: &HeaderMap) -> bool {
+    let Some(stream) = weight_of(headers, MEDIA_TYPE).filter(|weight| *weight > 0.0) else {
+        return false;
+    };
+    if let Some(json) = weight_of(headers, "application/json") {
+        return stream > json;
+    }
+    let wildcard = weight_of(headers, "application/*").or_else(|| weight_of(headers, "*/*"));
+    wildcard.is_none_or(|json| stream >= json)
+}
+
+/// Returns the weight with which the `Accept` header lists `media_range`, if it does.
+fn weight_of(headers: &HeaderMap, media_range: &str) -> Option<f32> {
+    let lines = headers.get_all(ACCEPT).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).find_map(|item| {
+        let mut parts = item.split(';').map(str::trim);
+        parts.next().filter(|name| name.eq_ignore_ascii_case(media_range))?;
+        let weight = parts.find_map(|part| part.strip_prefix("q=").or(part.strip_prefix("Q=")));
+        Some(weight.and_then(|weight| weight.parse().ok()).unwrap_or(1.0))
+    })
 }
 
 /// Returns the `Last-Event-ID` with which a reconnecting reader resumes, if it is a number.
@@ -316,6 +351,23 @@ mod tests {
         let mut reader = Reader::default();
         assert!(reader.read(&vec![b'x'; EVENT_BYTES_MAX]).is_ok());
         assert_eq!(reader.read(b"x"), Err(TooLong));
+    }
+
+    #[test]
+    fn accept_is_a_list_of_media_types_with_weights() {
+        for (accept, is_stream) in [
+            ("text/event-stream", true),
+            ("Text/Event-Stream;charset=UTF-8", true),
+            ("text/event-stream, application/json;q=0.5", true),
+            ("*/*, text/event-stream", true),
+            ("application/json, text/event-stream", false),
+            ("text/event-stream; q=0.5, */*", false),
+            ("text/event-stream;q=0", false),
+            ("*/*", false),
+        ] {
+            let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
+            assert_eq!(is_preferred(&headers), is_stream, "{accept}");
+        }
     }
 
     #[test]

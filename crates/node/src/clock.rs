@@ -136,6 +136,14 @@ pub fn rfc3339(unix_ms: u64) -> String {
     utc_from_unix_ms(unix_ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
+/// Parses a time in the format of RFC 3339 into milliseconds since 1970. An earlier time gives 0.
+#[doc(hidden)]
+#[must_use]
+pub fn parse_rfc3339(text: &str) -> Option<u64> {
+    let unix_ms = DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis();
+    Some(unix_ms.try_into().unwrap_or(0))
+}
+
 /// Formats milliseconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC, the format of fields such as
 /// `learned_at`.
 #[must_use]

@@ -90,6 +90,8 @@ pub struct Shared {
     /// that file, the learner could help to form a new, empty cluster.
     #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
+    /// The newest values that were written through this node's gateway, for `/get-responses`.
+    pub(crate) responses: Mutex<gateway::Responses>,
     /// What a learner knows about earlier restores on its machine.
     #[doc(hidden)]
     pub restore_notes: OnceLock<crate::restore_notes::RestoreNotes>,

@@ -157,6 +157,7 @@ impl PreparedNode {
             disk: Disk::default(),
             ports: Ports::default(),
             join_marker: OnceLock::new(),
+            responses: Mutex::default(),
             restore_notes: OnceLock::new(),
             rejected_listing_without_me: watch::Sender::new(None),
             config_refusal: watch::Sender::new(None),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use paxosd_core::kv::{
     Compare, Extras, KeyRange, Named, Op, Put, Range, Relation, Request, Store, Target, Txn,
 };
-use paxosd_core::paxos::log_file::StoredEntry;
+use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::{IdempotencyKey, Index};
 use rand::RngExt as _;
 
@@ -88,12 +88,16 @@ pub(crate) fn assert_filters(entry: &StoredEntry) {
     let all = entry.values();
     for prefix in ["", "bank/1", "bank/2/"] {
         let names = KeyRange::prefix(prefix.into());
-        let read = entry.events_in(&names, (Index::ZERO, Index::new(u64::MAX)));
+        let stored = entry.stored_in(Index::ZERO, Index::new(u64::MAX));
+        let read = stored.into_iter().filter_map(|value| {
+            let Named { name, json } = Named::within(&value.value, &names)?;
+            Some((name, ValueAt { value: json, ..value }))
+        });
         let by_hand = all.iter().filter_map(|it| {
             let name = name_of(&it.value).filter(|it| it.starts_with(prefix.as_bytes()))?;
-            Some((Some(name), it.clone()))
+            Some((name, it.clone()))
         });
-        assert!(read.filter(|(name, _)| name.is_some()).eq(by_hand), "a filtered read is wrong");
+        assert!(read.eq(by_hand), "a filtered read is wrong");
     }
 }
 

@@ -13,7 +13,7 @@ use sim::model::{self, Outcome};
 use sim::plan::Plan;
 use sim::runner::{self, Summary};
 use sim::seeded::{self, Model};
-use sim::{Keeps, rollout, story, straggler, takeover};
+use sim::{Keeps, events, rollout, story, straggler, takeover};
 
 /// Simulates a whole cluster for each seed and checks every event.
 #[derive(Debug, Parser)]
@@ -70,6 +70,8 @@ enum Verb {
     Takeover(ModelSeeds),
     /// Checks that one slow machine does not slow the calls at the others.
     Straggler(ModelSeeds),
+    /// Tests the index of event names, and where readers of the list resume.
+    Events(ModelSeeds),
 }
 
 /// Which seeds of a separate model to run.
@@ -97,6 +99,7 @@ fn main() -> ExitCode {
         Some(Verb::Rollout(seeds)) => return exit(run_model("rollout", rollout::run, seeds)),
         Some(Verb::Takeover(seeds)) => return exit(run_model("takeover", takeover::run, seeds)),
         Some(Verb::Straggler(seeds)) => return exit(run_model("straggler", straggler::run, seeds)),
+        Some(Verb::Events(seeds)) => return exit(run_model("events", events::run, seeds)),
         None => {}
     }
     match plan(&arguments) {

@@ -7,7 +7,8 @@
 //! - [`Segments`] holds the journal of an acceptor or the log of a learner. A [`Reader`] reads
 //!   those files from other threads.
 //! - A learner also has a checkpoint (its newest saved state), [`Snapshots`] (the saved states at
-//!   which its log can begin), and value files (the list's values from deleted slots).
+//!   which its log can begin), value files (the list's values from deleted slots), and an index of
+//!   the names of events.
 //! - [`restore_directory`] creates a learner's directory from a backup. [`Survivors`] builds a
 //!   backup from the directories of a cluster that has lost its quorum.
 //!
@@ -27,6 +28,7 @@ mod identity;
 mod incoming;
 #[doc(hidden)]
 pub mod member_table;
+mod name_files;
 mod old_data;
 mod parallel_decode;
 mod quarantine;
@@ -58,6 +60,8 @@ pub use error::is_full;
 pub use identity::Identity;
 #[doc(hidden)]
 pub use incoming::Incoming;
+#[doc(hidden)]
+pub use name_files::{NameFile, NameFiles};
 #[doc(hidden)]
 pub use old_data::OldData;
 pub use paxosd_core::backup::{

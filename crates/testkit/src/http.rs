@@ -201,14 +201,18 @@ impl Caller {
     pub async fn stream_async(&self, path: &str, last_event_id: Option<u64>) -> Option<Stream> {
         let last = last_event_id.map(|id| id.to_string());
         let headers: Vec<_> = last.iter().map(|id| ("last-event-id", id.as_str())).collect();
-        let request = self.request(Method::GET, path, &headers, "");
+        Some(Stream { last_id: last_event_id, ..self.open_stream(path, &headers).await? })
+    }
+
+    /// Opens a stream of server-sent events with these `headers`.
+    pub fn stream_with(&self, path: &str, headers: &[(&'static str, &str)]) -> Stream {
+        self.runtime.block_on(self.open_stream(path, headers)).expect("the stream begins")
+    }
+
+    async fn open_stream(&self, path: &str, headers: &[(&'static str, &str)]) -> Option<Stream> {
+        let request = self.request(Method::GET, path, headers, "");
         let body = timeout(TIMEOUT, self.open(request)).await.ok()?.ok()?.into_body();
-        Some(Stream {
-            runtime: self.runtime.clone(),
-            body,
-            text: String::new(),
-            last_id: last_event_id,
-        })
+        Some(Stream { runtime: self.runtime.clone(), body, text: String::new(), last_id: None })
     }
 
     fn request(
@@ -259,6 +263,16 @@ impl Stream {
         let runtime = self.runtime.clone();
         let event = runtime.block_on(async { timeout(TIMEOUT, self.read_event()).await });
         event.expect("an event arrives in time").expect("the stream goes on")
+    }
+
+    /// Reads until the text of the stream `is_enough`, and returns that text.
+    pub fn text_until(&mut self, is_enough: impl Fn(&str) -> bool) -> String {
+        while !is_enough(&self.text) {
+            let frame = self.runtime.block_on(async { timeout(TIMEOUT, self.body.frame()).await });
+            let Ok(Some(Ok(frame))) = frame else { panic!("the stream ends at {:?}", self.text) };
+            self.text.push_str(str::from_utf8(&frame.into_data().unwrap()).unwrap());
+        }
+        std::mem::take(&mut self.text)
     }
 
     /// Skips the remaining events. Returns `true` if the server then ends the response properly,

@@ -1,8 +1,9 @@
 //! Values of the list with names: how they are appended, read, followed and consumed.
 
-use std::thread::scope;
+use std::thread::{scope, sleep};
 use std::time::Duration;
 
+use hyper::Method;
 use paxosd_client::{Client, Op, Txn};
 use serde_json::{Value, json};
 use testkit::http::Caller;
@@ -14,7 +15,7 @@ use crate::keys::commands::{ok, start, start_with};
 use crate::support::released;
 
 #[test]
-fn events_are_read_by_name_and_the_list_shows_them_as_before() {
+fn events_are_read_by_name_and_the_list_shows_their_values() {
     let cluster = Cluster::ten();
     cluster.wait_for_format();
     let mut stream = cluster.client(2).stream("/events?prefix=a/&stream=true", None);
@@ -55,6 +56,94 @@ fn events_are_read_by_name_and_the_list_shows_them_as_before() {
 }
 
 #[test]
+fn one_call_appends_an_event_and_send_warns_of_a_name() {
+    let cluster = start();
+    let client = cluster.client(1);
+    let event = json!({ "key": "carts/1", "value": "tea" });
+    for repeated in [false, true] {
+        let headers = [("idempotency-key", "tea"), ("content-type", "application/json")];
+        let appended = client.call(Method::POST, "/events", &headers, &event.to_string()).unwrap();
+        assert_eq!(appended.json, json!({ "ok": true, "index": 1, "repeated": repeated }));
+    }
+    for wrong in [json!({ "value": 1 }), json!({ "key": "a" }), json!({ "key": "", "value": 1 })] {
+        assert_eq!(client.post("/events", &wrong).unwrap().status, 400, "{wrong}");
+    }
+    assert_eq!(ok(&cluster, "events append carts/2 7 --json"), "ok: index 2\n");
+    assert_eq!(ok(&cluster, "events append"), "", "this reads the prefix `append`");
+
+    let sent = client.post("/send", &event).unwrap().json;
+    assert!(sent["index"] == 3 && sent["warning"].as_str().unwrap().contains("POST /events"));
+    assert_eq!(client.send("plain").unwrap().json.get("warning"), None);
+    let events = read_all(&client, "");
+    assert!(events.iter().map(|it| &it["value"]).eq(&[json!("tea"), json!(7)]), "{events:?}");
+}
+
+#[test]
+fn each_route_shows_the_name_of_a_value_and_can_leave_named_values_out() {
+    let mut cluster = start();
+    cluster.client(1).send("first").unwrap();
+    append(&cluster, &["guests/1"]);
+    cluster.client(1).send("last").unwrap();
+    let get = |cluster: &Cluster, node, path| cluster.node_caller(node).get(path).unwrap().json;
+
+    let keys = json!([{ "index": 2, "key": "guests/1" }]);
+    for path in ["/read", "/read?limit=3"] {
+        assert_eq!(get(&cluster, "client1", path)["keys"], keys, "{path}");
+    }
+    assert_eq!(get(&cluster, "learner1", "/values/2")["key"], "guests/1");
+    assert_eq!(get(&cluster, "learner1", "/values/1").get("key"), None);
+    let logs = cluster.view_logs("learner1").unwrap();
+    assert_eq!(logs["recent_learned_values"][1]["key"], "guests/1");
+    assert_eq!(logs["shared_data_keys"], json!([{}, { "key": "guests/1" }, {}]));
+    assert_eq!(cluster.client(1).stream("/watch?from=2", None).next_event().1["key"], "guests/1");
+
+    let unnamed = get(&cluster, "client1", "/read?limit=3&filter=unnamed");
+    assert_eq!(unnamed["values"], json!(["first", "last"]));
+    let mut stream = cluster.client(1).stream("/watch?from=1&filter=unnamed", None);
+    assert_eq!([stream.next_event().0, stream.next_event().0], [1, 3]);
+    assert_eq!(ok(&cluster, "read --unnamed --numbered"), "1\t\"first\"\n3\t\"last\"\n");
+
+    let name_in_responses =
+        |cluster: &Cluster| get(cluster, "client1", "/get-responses")["responses"][1]["key"].take();
+    assert_eq!(name_in_responses(&cluster), "guests/1");
+    cluster.kill9("client1");
+    cluster.start_node("client1");
+    cluster.wait_healthy("client1");
+    cluster
+        .poll("the name is reloaded", || (name_in_responses(&cluster) == "guests/1").then_some(()));
+}
+
+#[test]
+fn events_are_read_backwards_from_a_time_or_as_the_newest_few() {
+    let cluster = start();
+    append(&cluster, &["a/1", "b", "a/2"]);
+    sleep(Duration::from_millis(5));
+    append(&cluster, &["a/3", "b", "a/4"]);
+    let indices = |query: &str| -> Vec<u64> {
+        let events = read_all(&cluster.client(1), &format!("prefix=a/&{query}"));
+        events.iter().map(|event| event["index"].as_u64().unwrap()).collect()
+    };
+    let time = page(&cluster, "key=a/3")["events"][0]["time"].as_str().unwrap().to_owned();
+
+    assert_eq!(indices("last=3&limit=2"), [3, 4, 6]);
+    assert_eq!(indices("last=9"), [1, 3, 4, 6]);
+    assert_eq!(indices("reverse=true&limit=3"), [6, 4, 3, 1]);
+    assert_eq!(page(&cluster, "reverse=true&from=3&limit=1")["events"][0]["index"], 3);
+    assert_eq!(indices(&format!("since={time}")), [4, 6]);
+    assert_eq!(indices(&format!("since={}&reverse=true", time.replace('Z', "+00:00"))), [6, 4]);
+    for wrong in ["since=today", "last=0", "last=1&from=1", "reverse=true&stream=true"] {
+        assert_eq!(page(&cluster, wrong)["status"], 400, "{wrong}");
+    }
+
+    let printed = |options: &str| -> String {
+        ok(&cluster, &format!("events a/ {options}")).lines().map(|line| &line[..1]).collect()
+    };
+    assert_eq!(printed("--last 2"), "46");
+    assert_eq!(printed("--reverse"), "6431");
+    assert_eq!(printed(&format!("--since {time}")), "46");
+}
+
+#[test]
 fn a_read_through_a_million_values_takes_little_memory() {
     testkit::turns::heavy("it writes and replays a million values");
     let mut cluster = start();
@@ -72,8 +161,7 @@ fn a_read_through_a_million_values_takes_little_memory() {
     cluster.variables.insert("MIMALLOC_ALLOW_THP", "0");
     cluster.start_processes(&[cluster.names().join(",")]);
     let before = cluster.memory_mib("learner1");
-    let empty = page(&cluster, "key=none");
-    assert!((2..100_000).contains(&empty["next_index"].as_u64().unwrap()), "{empty}");
+    assert!(read_all(&cluster.client(1), "prefix=none").is_empty());
     let events = read_all(&cluster.client(1), "key=long");
     assert!(events.len() == 4 && events.iter().all(|it| it["value"] == long));
     let mut stream = cluster.client(1).stream("/events?stream=true&values=false", Some(10_002));
@@ -183,11 +271,12 @@ pub(crate) fn appending(names: &[&str]) -> Value {
     json!({ "then": names.iter().map(append).collect::<Value>() })
 }
 
-fn append(cluster: &Cluster, names: &[&str]) {
-    assert_eq!(cluster.client(1).post("/txn", &appending(names)).unwrap().status, 200);
+pub(super) fn append(cluster: &Cluster, names: &[&str]) {
+    let response = cluster.client(1).post("/txn", &appending(names)).unwrap();
+    assert_eq!(response.status, 200, "{}", response.json);
 }
 
-fn page(cluster: &Cluster, query: &str) -> Value {
+pub(super) fn page(cluster: &Cluster, query: &str) -> Value {
     cluster.client(1).get(&format!("/events?{query}")).unwrap().json
 }
 
@@ -198,7 +287,8 @@ pub(crate) fn read_all(client: &Caller, query: &str) -> Vec<Value> {
     loop {
         let page = client.get(&path).unwrap().json;
         events.extend_from_slice(page["events"].as_array().unwrap_or_else(|| panic!("{page}")));
-        if page["next_index"].as_u64() > page["delivered_index"].as_u64() {
+        let is_at_end = page["next_index"].as_u64() > page["delivered_index"].as_u64();
+        if !page["more"].as_bool().unwrap_or(!is_at_end) {
             return events;
         }
         path = format!("/events?{query}&cursor={}", page["cursor"].as_str().unwrap());

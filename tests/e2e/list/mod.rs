@@ -2,6 +2,8 @@
 
 pub(crate) mod events;
 mod memory;
+mod name_index;
+pub(crate) mod resuming;
 mod retention;
 mod retries;
 mod slow_readers;

@@ -6,7 +6,7 @@ use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::types::{AcceptorId, Ballot, Index, NodeId, Role};
 use paxosd_node::acceptor::AcceptorState;
 use paxosd_node::gateway;
-use paxosd_node::learner::Wanted;
+use paxosd_node::learner::{KeyField, Wanted};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -144,6 +144,7 @@ impl AdminService {
         let older = newest.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
         let values: Vec<_> = newest.iter().filter_map(raw_json).collect();
+        let keys: Vec<_> = newest.iter().map(|value| KeyField::split(&value.value).0).collect();
         let fault = self.roles.learner.as_ref().and_then(|learner| learner.fault.borrow().clone());
         let directory = self.shared.peers.directory();
         let clients = directory.borrow().with_role(Role::Client).count();
@@ -167,12 +168,14 @@ impl AdminService {
             "epoch": status.epoch.map(|epoch| epoch.to_string()),
             "not_serving_because": fault,
         }));
-        Some(state.with("recent_learned_values", &recent).with("shared_data", &values))
+        let state = state.with("recent_learned_values", &recent).with("shared_data", &values);
+        let has_names = keys.iter().any(KeyField::is_present);
+        Some(if has_names { state.with("shared_data_keys", &keys) } else { state })
     }
 
     async fn client_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.gateway_status().await?;
-        let responses = self.roles.gateway.as_ref()?.ask(gateway::Call::Responses).await?;
+        let responses = gateway::responses_with_names(&self.shared);
         let older = responses.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
         let directory = self.shared.peers.directory();
@@ -190,7 +193,8 @@ impl AdminService {
         Some(state.with("recent_responses", &recent))
     }
 
-    /// Returns the learner's newest values, or `None` if the learner has a fault or is too slow.
+    /// Returns the learner's newest values in their stored form, or `None` if the learner has a fault
+    /// or is too slow.
     async fn newest_values(&self) -> Option<Vec<ValueAt>> {
         let learner =
             self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;
@@ -201,7 +205,7 @@ impl AdminService {
             count_max: NEWEST_VALUES_SHOWN,
             bytes_max: SHOWN_VALUES_BYTES_MAX,
         };
-        timeout(NEWEST_VALUES_TIMEOUT, learner.newest(wanted)).await.ok()??.ok()
+        timeout(NEWEST_VALUES_TIMEOUT, learner.newest_with_names(wanted)).await.ok()??.ok()
     }
 
     /// Returns the number of nodes that gossip knows, including this node.

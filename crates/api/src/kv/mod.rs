@@ -1,6 +1,7 @@
 //! Serves keys, transactions, leases and watches over HTTP. Client nodes accept all these calls
 //! ([`KvService`]), and learners serve the reads ([`StoreService`]).
 
+mod append;
 mod applied;
 mod caller;
 mod compaction;

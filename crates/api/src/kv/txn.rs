@@ -17,6 +17,7 @@ use paxosd_core::kv::{
     Attach, Compare, Delete, DeleteResult, Extras, KeyRange, LeaseId, Lookup, LookupContent, Named,
     Op, OpResult, Put, Range, RangeResult, Relation, Target, Txn, TxnResult,
 };
+use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{Index, Revision};
 use paxosd_http::access::Admission;
 use paxosd_http::body::{json as json_response, parse_json};
@@ -40,6 +41,7 @@ impl KvService {
         let body = read_json_body(&self.settings.config(), &mut request).await?;
         let ParsedTxn { txn, extras, kinds } = parse_txn(&self.settings.config().limits, &body)?;
         drop(body);
+        check_may_read(caller, &txn, &extras)?;
         let uses_list = extras.uses_list();
         if txn.is_read_only() && !uses_list {
             let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
@@ -64,6 +66,20 @@ impl KvService {
         }
         Ok(json_response(StatusCode::OK, &applied.add_repeated_field(body)))
     }
+}
+
+/// Refuses a transaction with a condition or a `get`, if `caller` may only write.
+fn check_may_read(caller: &Admission, txn: &Txn, extras: &Extras) -> Result<(), Problem> {
+    // This node's copy of a user's permissions may be outdated. A user is checked later, against the
+    // keys of the transaction.
+    let is_checked_later = caller.user_pass.is_some();
+    if caller.may_read || is_checked_later || !txn.reads() && extras.last_index.is_none() {
+        return Ok(());
+    }
+    Err(Problem::forbidden("Not allowed")
+        .outcome(Outcome::NotApplied)
+        .detail("a transaction with a condition or a `get` needs the permission to read")
+        .hint("leave them out, or use a token that may read and write"))
 }
 
 /// A parsed transaction. `txn` has the operations on keys, and `extras` those on the list of
@@ -135,7 +151,9 @@ fn appended_values(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Pr
 
 /// Returns the bytes that an append stores in the list of values: its JSON value, joined with its
 /// name if the append has a `key`.
-fn stored_value(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
+pub(super) fn stored_value(
+    AppendBody { key, key_base64, value }: &AppendBody,
+) -> Result<Bytes, Problem> {
     let json = value.get().as_bytes();
     let Some(name) = optional_text_or_base64("key", key.clone(), key_base64.clone())? else {
         return Ok(Bytes::copy_from_slice(json));

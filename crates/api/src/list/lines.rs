@@ -344,6 +344,7 @@ impl LineReader {
             wait: self.waits_for_outcome,
             timeout_ms: self.timeout_ms,
             has_values_array: false,
+            has_ignored_name: false,
         };
         let pass = self.service.list.permissions(&self.caller).pass();
         let submitted = self.service.submit(pass, write.clone()).await;

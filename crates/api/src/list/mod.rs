@@ -6,6 +6,7 @@ mod legacy;
 mod lines;
 mod outcome;
 mod permissions;
+mod position;
 mod reads;
 mod responses;
 mod send;

@@ -48,13 +48,14 @@ impl ListService {
     }
 }
 
-/// Returns the read that `query` requests, or `None` if the query is invalid or the read is too
-/// long for the node-to-node connection.
+/// Returns the read that `query` requests, or `None` if the query is invalid, has a filter, or
+/// is too long for the node-to-node connection.
 fn parse_read_if_short(query: Query<'_>) -> Option<Reading> {
     let linearizable = is_linearizable(query).ok()?;
     let limit = query.parse("limit").ok()??;
     let after = Index::new(query.parse("after").ok()?.unwrap_or(0));
     let from = query.parse("from").ok()?.map(Index::new);
     let reading = Reading { linearizable, after, from, limit };
-    (1..=VALUES_PER_LINK_READ_MAX).contains(&limit).then_some(reading)
+    let is_short = (1..=VALUES_PER_LINK_READ_MAX).contains(&limit);
+    (is_short && query.get("filter").is_none()).then_some(reading)
 }

@@ -1,14 +1,15 @@
 //! `GET /get-responses`: lists the newest values that were written through this node.
 
-use hyper::StatusCode;
+use hyper::{Response, StatusCode};
+use paxosd_http::Body;
 use paxosd_http::body::json as json_response;
 use paxosd_node::clock::date_time;
 use paxosd_node::gateway;
+use paxosd_node::learner::KeyField;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use crate::response::HttpResult;
 
 /// The response body of `GET /get-responses`.
 #[derive(Serialize)]
@@ -23,6 +24,8 @@ pub(crate) struct ResponseBody<'a> {
     learner_id: u8,
     /// The proposal number of the ballot at which the value was chosen.
     proposal_number: u64,
+    #[serde(flatten)]
+    key: KeyField,
     value: Option<&'a RawValue>,
     /// When the learner delivered the value. From format version 10 on, a value that this node has
     /// reloaded after a restart has the time at which the leader proposed it instead.
@@ -35,11 +38,14 @@ pub(crate) struct ResponseBody<'a> {
 }
 
 impl<'a> ResponseBody<'a> {
+    /// Describes a response whose value is in its stored form.
     pub(crate) fn of(response: &'a gateway::Response) -> Self {
+        let (key, json) = KeyField::split(&response.value);
         Self {
             learner_id: response.learner.node().get(),
             proposal_number: response.proposal_number,
-            value: serde_json::from_slice(&response.value).ok(),
+            key,
+            value: serde_json::from_slice(json).ok(),
             learned_at: date_time(response.learned_at_ms),
             received_at: date_time(response.received_at_ms),
             index: response.index.get(),
@@ -49,9 +55,9 @@ impl<'a> ResponseBody<'a> {
 }
 
 impl ListService {
-    pub(crate) async fn get_responses(&self) -> HttpResult {
-        let responses = self.list.responses().await?;
+    pub(crate) fn get_responses(&self) -> Response<Body> {
+        let responses = self.list.responses_with_names();
         let responses = responses.iter().map(ResponseBody::of).collect();
-        Ok(json_response(StatusCode::OK, &ResponsesBody { responses }))
+        json_response(StatusCode::OK, &ResponsesBody { responses })
     }
 }

@@ -20,6 +20,18 @@ use super::{ListService, Write};
 use crate::request::{parse_object, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
 
+/// The warning for a write whose body has a name. Refusing it would break released programs.
+const IGNORED_NAME_WARNING: &str =
+    "the `key` was ignored, and the value has no name; POST /events appends a named event";
+
+/// A response with a warning.
+#[derive(Serialize)]
+struct WithWarning {
+    #[serde(flatten)]
+    response: WriteResponse,
+    warning: &'static str,
+}
+
 /// The response to a write that did not fail.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -173,7 +185,6 @@ impl ListService {
 
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
-        let has_values_array = write.has_values_array;
         let mut permissions = self.list.permissions(caller);
         // With `wait=false`, the write cannot be retried if the learners find that it was
         // authorized with outdated permissions. So refresh the user's permissions first.
@@ -188,9 +199,17 @@ impl ListService {
                 break settled?;
             }
         };
-        Ok(match WriteResponse::of(settled, status, has_values_array) {
-            WriteResponse::Accepted(body) => json_response(StatusCode::ACCEPTED, &body),
-            WriteResponse::Delivered(body) => json_response(StatusCode::OK, &body),
-        })
+        let response = WriteResponse::of(settled, status, write.has_values_array);
+        let code = match response {
+            WriteResponse::Accepted(_) => StatusCode::ACCEPTED,
+            WriteResponse::Delivered(_) => StatusCode::OK,
+        };
+        if write.has_ignored_name {
+            return Ok(json_response(
+                code,
+                &WithWarning { response, warning: IGNORED_NAME_WARNING },
+            ));
+        }
+        Ok(json_response(code, &response))
     }
 }

@@ -6,24 +6,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HeaderName};
+use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::resume::{Position, Start};
 use paxosd_core::types::Index;
 use paxosd_http::body::{BodySender, JSON, json_bytes};
-use paxosd_http::{Body, Problem, sse};
+use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::client::problem::RETRY;
-use paxosd_node::learner::{Caller, Plan, Selection, Text};
+use paxosd_node::learner::{Caller, Plan, Text};
 use tokio::time::{Instant, sleep};
 
 use super::ValuesService;
-use crate::request::first_event_id;
+use super::position::Resumed;
 use crate::response::{HttpResult, abort_body_if_incomplete};
-
-/// The response header that identifies which history of the list of values a watch reads. Each
-/// restore from a backup starts a new history.
-const HISTORY_HEADER: HeaderName = HeaderName::from_static("paxos-history");
 
 /// The maximum number of chunks that are queued for the connection. A response has only one piece
 /// in memory at a time, so a longer queue would stay empty.
@@ -31,7 +27,7 @@ const QUEUED_CHUNKS_MAX: usize = 1;
 
 /// How long a new watch waits for a quorum to confirm the index of the newest value. The timeout is
 /// short, so that a client node has time left to try another learner.
-const NEW_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const NEW_WATCH_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this time without a new value, a watch asks a quorum to confirm that there really is none.
 pub(super) const IDLE_QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -47,6 +43,34 @@ const POSITION_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// scan handle several new values at once.
 pub(super) const PAUSE_AFTER_NO_MATCH: Duration = Duration::from_millis(10);
 
+/// The options that all streams of the list have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct StreamOptions {
+    /// Whether the ids of the events are cursors instead of indices.
+    has_cursors: bool,
+    /// Whether the stream says when it has sent all values that existed at its start.
+    pub(super) reports_caught_up: bool,
+}
+
+impl StreamOptions {
+    pub(super) fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
+        let query = Query::of(request.uri());
+        Ok(Self {
+            has_cursors: query.flag("cursors", false)?,
+            reports_caught_up: query.flag("caught_up", false)?,
+        })
+    }
+
+    pub(super) const fn is_any_set(self) -> bool {
+        self.has_cursors || self.reports_caught_up
+    }
+
+    /// Returns the query options that pass these options on to a learner. Each begins with `&`.
+    pub(super) fn to_query(self) -> String {
+        format!("&cursors={}&caught_up={}", self.has_cursors, self.reports_caught_up)
+    }
+}
+
 impl ValuesService {
     /// Returns a response with the values that `plan` selects, formatted by `text`. A long response
     /// is streamed in pieces, and is refused if no memory becomes free within `timeout`.
@@ -56,7 +80,7 @@ impl ValuesService {
         plan: Plan,
         timeout: Duration,
     ) -> HttpResult {
-        if let Some(values) = plan.short(&text) {
+        if let Some(values) = plan.short_with_names(&text) {
             return Ok(json_bytes(StatusCode::OK, text.whole(values)));
         }
         // Release the values that `plan` keeps in memory, because sending may take long.
@@ -103,49 +127,49 @@ impl ValuesService {
         response_with_json_type(body)
     }
 
-    /// Handles `GET /watch` on a learner: streams values as they are delivered.
-    pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        self.open_value_stream(first_event_id(request)?.map(Index::new), None).await
+    /// Finds where a stream at `position` begins, as [`ValuesService::resume`] does.
+    pub(super) async fn resume_stream(
+        &self,
+        position: &Position,
+        confirms_end: bool,
+        timeout: Duration,
+    ) -> Result<Resumed, Problem> {
+        // If this learner has no value to send yet, ask a quorum for the real end of the list. On a
+        // learner that is cut off, that fails, and another learner serves the stream.
+        let end = self.learner.serving_for(false)?.delivered.borrow().next();
+        let is_at_end = position.start == Start::End || position.index() >= Some(end);
+        let timeout = if is_at_end { timeout.min(NEW_WATCH_QUORUM_TIMEOUT) } else { timeout };
+        self.resume(position, confirms_end || is_at_end, timeout).await
     }
 
-    /// Streams the values from the index `start` on, or only new values if `start` is `None`. With
-    /// `events`, only the selected events are sent.
-    pub(super) async fn open_value_stream(
+    /// Streams `text`, which begins at `start`, to a reader that has asked for `position`.
+    pub(super) async fn open_stream(
         &self,
-        start: Option<Index>,
-        events: Option<Selection>,
-    ) -> HttpResult {
-        let next = self.learner.serving_for(false)?.delivered.borrow().next();
-        let from = match start {
-            Some(from) if from < next => from.max(Index::FIRST),
-            // This learner has no value to send yet. Ask a quorum for the real end of the list: if
-            // this learner is cut off, the query fails, and another learner serves the watch.
-            _ => {
-                let end = self.quorum_confirmed_end_index(NEW_WATCH_QUORUM_TIMEOUT).await?;
-                start.unwrap_or(end)
-            }
-        };
-        self.learner.check_kept(from).await.map_err(|error| self.read_error(error))?;
-        // Tell the caller where the stream starts. An id without data is not an event, but a
-        // browser resumes after it.
-        let position = start.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
-        let mut text = Text::events(from).selecting(events);
+        position: &Position,
+        start: Resumed,
+        mut text: Text,
+        options: StreamOptions,
+    ) -> Response<Body> {
+        if options.has_cursors {
+            text = text.with_cursors(Some(self.cursor_at(&start, NEW_WATCH_QUORUM_TIMEOUT).await));
+        }
+        // Tell the reader where the stream starts, unless it knows that. An index beyond the end is
+        // no position that the reader has reached.
+        let is_news = position.index().is_none() || options.has_cursors;
+        let first_id = (is_news && start.next <= start.list.end).then(|| text.position_report());
+        let caught_up_at = options.reports_caught_up.then_some(start.list.end);
         let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let closing = service.streams.closing.clone();
-            if let Some(position) = position {
-                sender.send_data(position.into()).await.ok();
+            if let Some(first_id) = first_id {
+                sender.send_data(first_id.into()).await.ok();
             }
-            let events = closing.run_until_cancelled(service.send_events(&mut text, &mut sender));
-            disconnected.run_until_cancelled(events).await;
+            let events = service.send_events(&mut text, caught_up_at, &mut sender);
+            disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             abort_body_if_incomplete(!text.is_inside_value(), sender);
         });
-        let mut response = sse::stream(body);
-        let history =
-            self.learner.history().and_then(|history| history.to_string().try_into().ok());
-        response.headers_mut().extend(history.map(|history| (HISTORY_HEADER, history)));
-        Ok(response)
+        sse::stream(body)
     }
 
     /// Returns the index after the newest value, as confirmed by a quorum.
@@ -155,15 +179,22 @@ impl ValuesService {
     }
 
     /// Sends new values until the learner stops serving or is cut off, or the caller disconnects.
-    async fn send_events(&self, text: &mut Text, sender: &mut BodySender) {
+    /// Sends the event `caught-up` when it reaches the index `caught_up_at`.
+    async fn send_events(
+        &self,
+        text: &mut Text,
+        mut caught_up_at: Option<Index>,
+        sender: &mut BodySender,
+    ) {
         let Ok(learner) = self.learner.serving() else { return };
         let caller = learner.room.caller();
         let mut delivered = learner.delivered.clone();
         let mut next_position_at = Instant::now();
         let mut unsent_position = None;
         loop {
-            text.extend(delivered.borrow_and_update().next());
-            while !text.is_whole() {
+            let end = delivered.borrow_and_update().next();
+            text.extend(caught_up_at.unwrap_or(end));
+            while self.has_next_value(text) {
                 let found = text.found();
                 let Ok(piece) = self.learner.piece(&caller, text).await else { return };
                 unsent_position = None;
@@ -184,6 +215,13 @@ impl ValuesService {
                     return;
                 }
             }
+            if let Some(end) = caught_up_at.take() {
+                let event = format!("event: caught-up\ndata: {{\"next_index\":{end}}}\n\n");
+                if sender.send_data(event.into()).await.is_err() {
+                    return;
+                }
+                continue;
+            }
             let sent = tokio::select! {
                 changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
                 () = self.until_quorum_check_fails() => return,
@@ -196,6 +234,15 @@ impl ValuesService {
                 return;
             }
         }
+    }
+
+    /// Moves the stream `text` over indices that a restore has skipped, and returns whether it has
+    /// another value to send.
+    fn has_next_value(&self, text: &mut Text) -> bool {
+        if let Some(gap) = self.learner.gap_around(text.rest().0) {
+            text.skip_to(gap.until);
+        }
+        !text.is_whole()
     }
 
     /// Periodically asks a quorum for the index of the newest value, and completes when that fails.

@@ -11,9 +11,8 @@ use paxosd_core::types::{Index, NodeId};
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
-use paxosd_node::learner::{Origin, Text, Wanted};
+use paxosd_node::learner::{KeyField, Origin, Text, Wanted};
 use serde::Serialize;
-use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ValuesService;
@@ -33,8 +32,9 @@ const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 impl ValuesService {
     /// Handles `GET /get-values`: returns a page of values.
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
-        let (reading, timeout) =
-            parse_read_query(&self.settings.config(), Query::of(request.uri()))?;
+        let query = Query::of(request.uri());
+        let (reading, timeout) = parse_read_query(&self.settings.config(), query)?;
+        let omits_named = omits_named(query)?;
         let plan =
             self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
         // Check now whether the read includes values that this learner has lost from its disk. Once
@@ -46,27 +46,8 @@ impl ValuesService {
             let why = format!("this learner has lost the values from index {first} to {last}");
             return Err(CallError::LogUnreadable(why).into());
         }
-        self.respond_with_planned_values(
-            Text::page(&plan).in_history(self.learner.history()),
-            plan,
-            timeout,
-        )
-        .await
-    }
-
-    /// Converts the error of a read into an HTTP error. A restore from a backup can leave a gap in
-    /// the indices. If the requested index lies in such a gap, the error includes the range of the
-    /// gap. A reader that is at the start of the gap then knows that it has missed no value.
-    pub(super) fn read_error(&self, error: CallError) -> Problem {
-        let CallError::Deleted { from, .. } = error else { return error.into() };
-        let history = self.learner.history().map(|history| history.to_string());
-        let problem = Problem::from(error).member("history", history);
-        let Some(gap) = self.learner.gap_around(from) else { return problem };
-        let first = gap.from.get();
-        let last = gap.until.get() - 1;
-        problem
-            .detail(format!("a restore has skipped the indices from {first} to {last}"))
-            .member("skipped", json!({ "first_index": first, "last_index": last }))
+        let text = Text::page(&plan).in_history(self.learner.history()).omitting_named(omits_named);
+        self.respond_with_planned_values(text, plan, timeout).await
     }
 
     /// Handles `GET /values/{index}`: returns one value.
@@ -101,7 +82,7 @@ impl ValuesService {
             count_max: limit,
             bytes_max: DELIVERIES_BYTES_MAX,
         };
-        let values = self.learner.newest(wanted).await?;
+        let values = self.learner.newest_with_names(wanted).await?;
         let delivery =
             |value| DeliveryBody { value: ValueBody::of(value), learned_at_ms: value.at_ms };
         let deliveries = values.iter().map(delivery).collect();
@@ -131,9 +112,21 @@ pub(crate) fn parse_read_query(
     Ok((reading, timeout_of(config, query)?))
 }
 
-/// Returns the JSON text of a value, or `None` if it is not valid JSON.
+/// Returns whether the caller wants only the values that have no name. Learners that do not know this
+/// option refuse it, because `filter` is one of the names that they check.
+pub(super) fn omits_named(query: Query<'_>) -> Result<bool, Problem> {
+    match query.get("filter") {
+        None => Ok(false),
+        Some("unnamed") => Ok(true),
+        Some(other) => Err(Problem::bad_request("Bad query")
+            .detail(format!("filter={other}"))
+            .hint("write filter=unnamed; GET /events reads the values that have a name")),
+    }
+}
+
+/// Returns the JSON text of a value in its stored form, or `None` if it is not valid JSON.
 pub(crate) fn raw_json(value: &ValueAt) -> Option<&RawValue> {
-    serde_json::from_slice(&value.value).ok()
+    serde_json::from_slice(KeyField::split(&value.value).1).ok()
 }
 
 /// A value in a response, with its index and origin.
@@ -141,6 +134,8 @@ pub(crate) fn raw_json(value: &ValueAt) -> Option<&RawValue> {
 pub(crate) struct ValueBody<'a> {
     /// The position of the value in the list of values.
     index: u64,
+    #[serde(flatten)]
+    key: KeyField,
     /// The value, or `None` if it is not valid JSON.
     value: Option<&'a RawValue>,
     /// The metadata of the value, which says how it was written.
@@ -149,8 +144,10 @@ pub(crate) struct ValueBody<'a> {
 }
 
 impl<'a> ValueBody<'a> {
+    /// Describes a value in its stored form.
     pub(crate) fn of(value: &'a ValueAt) -> Self {
-        Self { index: value.index.get(), value: raw_json(value), origin: Origin::of(value) }
+        let (key, _) = KeyField::split(&value.value);
+        Self { index: value.index.get(), key, value: raw_json(value), origin: Origin::of(value) }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Parses a write to the list from a request: its values, its idempotency key and its options.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName};
@@ -34,6 +35,8 @@ pub struct Write {
     /// Whether the caller sent an array in `values`. The response then has a first and a last
     /// index.
     pub(crate) has_values_array: bool,
+    /// Whether the body has a name for the value, which this kind of write ignores.
+    pub(crate) has_ignored_name: bool,
 }
 
 /// The JSON body of an append to the list of values: either one `value`, or an array of `values`.
@@ -77,7 +80,9 @@ impl Write {
             if has_values_array { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let explained_bytes =
             punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
-        if body.len() >= explained_bytes + conditions::CONDITION_FIELD_BYTES_MIN {
+        let may_have_more_fields =
+            body.len() >= explained_bytes + conditions::CONDITION_FIELD_BYTES_MIN;
+        if may_have_more_fields {
             conditions::reject_conditions_in_body(body)?;
         }
         let key = idempotency_key_text(headers)?.map(|key| IdempotencyKey::of(&key));
@@ -88,8 +93,15 @@ impl Write {
             wait: query.flag("wait", true)?,
             timeout_ms: millis_option(query, "timeout_ms")?,
             has_values_array,
+            has_ignored_name: may_have_more_fields && has_name_field(body),
         })
     }
+}
+
+/// Returns whether the JSON object `body` has a field with which an event is given its name.
+fn has_name_field(body: &[u8]) -> bool {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(body).unwrap_or_default();
+    fields.contains_key("key") || fields.contains_key("key_base64")
 }
 
 /// Returns the text of the caller's `Idempotency-Key`, if it has sent one. The header may be a

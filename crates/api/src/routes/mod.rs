@@ -74,6 +74,7 @@ pub(super) enum Endpoint {
     /// A watch of the list of values on a client node, which forwards it to a learner.
     ForwardWatch,
     Events,
+    AppendEvent,
     GetResponses,
     /// Reads a page of keys, on a learner.
     Keys,
@@ -151,7 +152,7 @@ const MAY_BACK_UP: Needs =
 // check the keys.
 const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
-/// The requirement for transactions and locks, which both read and write.
+/// The requirement for locks and elections, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
 /// The requirement for routes on keys that either the read or the write permission allows.
 const READ_OR_WRITE: Needs = Needs::OnKeys(&Needs::OneOf(&[Permission::Read, Permission::Write]));
@@ -256,11 +257,14 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::PUT, "/keys/{*key}", WRITE_KEYS, Endpoint::PutKey),
             (Method::DELETE, "/keys/{*key}", WRITE_KEYS, Endpoint::DeleteKey),
             (Method::DELETE, "/keys", WRITE_KEYS, Endpoint::DeleteKeys),
-            (Method::POST, "/txn", READ_AND_WRITE, Endpoint::Txn),
+            // The handler demands the permission to read too, if the transaction reads.
+            (Method::POST, "/txn", WRITE_KEYS, Endpoint::Txn),
+            (Method::POST, "/events", WRITE_KEYS, Endpoint::AppendEvent),
+            (Method::POST, "/once/events", WRITE_KEYS, Endpoint::AppendEvent),
             (Method::PUT, "/once/keys/{*key}", WRITE_KEYS, Endpoint::PutKey),
             (Method::DELETE, "/once/keys/{*key}", WRITE_KEYS, Endpoint::DeleteKey),
             (Method::DELETE, "/once/keys", WRITE_KEYS, Endpoint::DeleteKeys),
-            (Method::POST, "/once/txn", READ_AND_WRITE, Endpoint::Txn),
+            (Method::POST, "/once/txn", WRITE_KEYS, Endpoint::Txn),
             (Method::POST, "/revision", WRITE, Endpoint::RaiseRevision),
             (Method::POST, "/store/prune", WRITE, Endpoint::PruneLeases),
             (Method::POST, "/compact", WRITE, Endpoint::Compact),
@@ -339,7 +343,7 @@ impl Endpoint {
             Self::GetValues => "/get-values",
             Self::Value => "/values/{index}",
             Self::Watch | Self::ForwardWatch => "/watch",
-            Self::Events => "/events",
+            Self::Events | Self::AppendEvent => "/events",
             Self::Outcome | Self::Request => "/requests/{id}",
             Self::Deliveries => "/deliveries/{client}",
             Self::Backup => "/backup",

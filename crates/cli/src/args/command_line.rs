@@ -14,7 +14,7 @@ use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
     EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitOptions, KeysOptions,
     LeasesOptions, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, MembersOptions, OverviewArgs,
-    ReadArgs, RecoverArgs, RestoreOptions, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
+    ReadOptions, RecoverArgs, RestoreOptions, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
     TxnArgs, UsersArgs, WhyArgs, groups, repeating,
 };
 
@@ -118,7 +118,7 @@ pub(crate) enum AnySubcommand {
         "paxosd read --all > values.ndjson  # all values"
         "paxosd read --follow               # and new values as they come"
     ))]
-    Read(ReadArgs),
+    Read(ReadOptions),
     /// Write, print, list, watch and delete keys.
     #[command(after_help = example!(
         "paxosd keys put config/greeting hello"
@@ -138,13 +138,14 @@ pub(crate) enum AnySubcommand {
         "paxosd txn --key order-7 - < transaction.json"
     ))]
     Txn(TxnArgs),
-    /// Print the values of the list that have a name, with index and time.
+    /// Print the values of the list that have a name, or append one.
     ///
     /// With --output json, each line is one response, with any number of events.
     #[command(after_help = example!(
+        "paxosd events append order/7 paid"
         "paxosd events order/7 --exact"
-        "paxosd events order/ --follow"
-        "paxosd txn '{\"then\": [{\"append\": {\"key\": \"order/7\", \"value\": \"paid\"}}]}'"
+        "paxosd events order/ --last 10 --follow"
+        "paxosd events order/ --since '1h ago' --reverse"
     ))]
     Events(EventsArgs),
     /// Grant, list, renew and revoke leases, which let keys expire.

@@ -118,6 +118,18 @@ pub struct ReadArgs {
     pub gateways: GatewayArgs,
 }
 
+/// All options of `paxosd read`: the exported ones, and the flags that were added later.
+#[derive(Debug, Args)]
+pub(crate) struct ReadOptions {
+    #[command(flatten)]
+    pub(crate) released: ReadArgs,
+    /// Leave out the values that have a name. They still count towards --limit.
+    ///
+    /// A caller that is limited to a prefix of keys can append only such values.
+    #[arg(long)]
+    pub(crate) unnamed: bool,
+}
+
 /// The options of `paxosd txn`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
@@ -141,15 +153,38 @@ pub struct TxnArgs {
 /// The options of `paxosd events`.
 #[derive(Debug, Args)]
 #[non_exhaustive]
+#[command(override_usage = "paxosd events [OPTIONS] [PREFIX]\n       \
+                            paxosd events append [OPTIONS] <NAME> <VALUE>")]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct EventsArgs {
     /// Only names that begin with PREFIX. Default: all names.
     pub prefix: Option<OsString>,
+    /// The options of `paxosd events append`.
+    #[command(flatten)]
+    pub(crate) append: AppendEventArgs,
     /// Only the name that is exactly PREFIX.
     #[arg(long, requires = "prefix")]
     pub exact: bool,
     /// Begin at this index of the list. Default: the oldest one.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub from: Option<u64>,
+    /// Only events from this time on, such as '10m ago', 14:05 or 2027-01-05T14:05:00Z.
+    #[arg(long, value_name = "TIME", value_parser = crate::output::moment::parse_unix_ms)]
+    pub(crate) since: Option<u64>,
+    /// Begin with the newest N events.
+    #[arg(
+        long,
+        value_name = "N",
+        conflicts_with_all = ["from", "reverse"],
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    pub(crate) last: Option<u32>,
+    /// Print the newest event first. With --from, go back from that index.
+    #[arg(long, conflicts_with = "follow")]
+    pub(crate) reverse: bool,
+    /// Fail, instead of warning, if retention may have deleted some of the events.
+    #[arg(long)]
+    pub(crate) complete: bool,
     /// Keep printing new events as they are written, until Ctrl-C.
     #[arg(short, long)]
     pub follow: bool,
@@ -159,4 +194,23 @@ pub struct EventsArgs {
     /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
+}
+
+/// The options of `paxosd events append`. It is no subcommand, because `paxosd events append` alone
+/// reads the prefix `append`.
+#[derive(Debug, Args)]
+#[group(conflicts_with_all = ["exact", "from", "since", "last", "reverse", "complete", "follow", "stale"])]
+pub(crate) struct AppendEventArgs {
+    /// After `append`: the name of the new event.
+    #[arg(requires = "value")]
+    pub(crate) name: Option<OsString>,
+    /// After `append`: its value, as text. `-` reads it from standard input.
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) value: Option<String>,
+    /// With `append`: the value is JSON, such as 7, `[1,2]` or {"a":null}.
+    #[arg(long, requires = "value")]
+    pub(crate) json: bool,
+    /// With `append`: an idempotency key, under which the event is appended only once.
+    #[arg(long, requires = "value", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) key: Option<String>,
 }

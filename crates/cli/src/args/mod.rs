@@ -50,6 +50,7 @@ pub use self::cluster::*;
 pub use self::config::{DiffArgs, ManifestsArgs};
 pub use self::credentials::*;
 pub use self::daemon::*;
+pub(crate) use self::data::ReadOptions;
 pub use self::data::*;
 pub use self::init::InitArgs;
 pub(crate) use self::init::InitOptions;

@@ -46,13 +46,48 @@ impl TryFrom<EventFields> for Event {
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct EventsPage {
-    /// The events, in the order of the list.
+    /// The events, in the order of the list, or newest first after
+    /// [`Events::reverse`](crate::Events::reverse).
     pub events: Vec<Event>,
-    /// The index after the scanned range.
+    /// The index after the scanned range. In reverse, it is the first index of that range.
     pub next_index: u64,
     /// The newest index of the list that the responding node knows.
     pub delivered_index: u64,
     /// The position at the end of the scanned range. Pass it to
     /// [`Events::after`](crate::Events::after) to continue there.
     pub cursor: String,
+    /// The index at which the list begins. If it is above 1, older events may have been deleted.
+    /// `None` from nodes before 0.5.0.
+    pub oldest_index: Option<u64>,
+    /// In reverse, whether older events may follow.
+    #[serde(default)]
+    pub(crate) more: bool,
+}
+
+/// The name of a value in a [`ValuesPage`](crate::ValuesPage).
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "ValueNameFields")]
+#[non_exhaustive]
+pub struct ValueName {
+    /// The position of the value in the list.
+    pub index: u64,
+    /// The name with which the value was appended.
+    pub key: Bytes,
+}
+
+/// The JSON form of a `ValueName`.
+#[derive(Deserialize)]
+struct ValueNameFields {
+    index: u64,
+    key: Option<String>,
+    key_base64: Option<String>,
+}
+
+impl TryFrom<ValueNameFields> for ValueName {
+    type Error = DecodeError;
+
+    fn try_from(fields: ValueNameFields) -> Result<Self, DecodeError> {
+        let ValueNameFields { index, key, key_base64 } = fields;
+        Ok(Self { index, key: from_text_or_base64(key.map(Into::into), key_base64)? })
+    }
 }

@@ -55,6 +55,8 @@ pub struct Problem {
     /// The lowest index that the list of values still has. Only set if the request tried to read
     /// deleted values.
     pub(crate) oldest_index: Option<u64>,
+    /// If a read of the list cannot go on, the index from which it can.
+    pub(crate) resume_index: Option<u64>,
     /// An id of the list of values on the responding node. It changes each time that the cluster is
     /// restored.
     pub(crate) history: Option<String>,

@@ -7,6 +7,9 @@
 
 use bytes::Bytes;
 
+use super::KeyRange;
+use crate::types::planted::{Bug, planted};
+
 /// A stored value, split into its name and its JSON.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,10 +36,23 @@ impl Named {
     /// Splits a `stored` value. Returns `None` if it has no name.
     #[must_use]
     pub fn of(stored: &Bytes) -> Option<Self> {
-        let [0, low, high, rest @ ..] = &**stored else { return None };
-        let (name, json) = rest.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
-        let named = || Self { name: stored.slice_ref(name), json: stored.slice_ref(json) };
-        (!name.is_empty()).then(named)
+        let (name, json) = Self::split(stored)?;
+        Some(Self { name: stored.slice_ref(name), json: stored.slice_ref(json) })
+    }
+
+    /// Splits a `stored` value, if it has one of these `names`.
+    #[must_use]
+    pub fn within(stored: &Bytes, names: &KeyRange) -> Option<Self> {
+        let (name, _) = Self::split(stored)?;
+        (names.contains(name) || planted(Bug::MatchAnyName)).then(|| Self::of(stored))?
+    }
+
+    /// Returns the name and the JSON of a `stored` value, or `None` if it has no name.
+    #[must_use]
+    pub fn split(stored: &[u8]) -> Option<(&[u8], &[u8])> {
+        let [0, low, high, rest @ ..] = stored else { return None };
+        let parts = rest.split_at_checked(u16::from_le_bytes([*low, *high]).into());
+        parts.filter(|(name, _)| !name.is_empty())
     }
 
     /// Returns the JSON of a `stored` value, whether or not the value has a name.

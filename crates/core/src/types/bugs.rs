@@ -916,4 +916,22 @@ bugs! {
     KeepOutdatedDecision,
     /// The chosen member starts its nodes before the other members know its decision.
     SourceFinishesFirst,
+    /// A learner uses a block of the index of names without checking its checksum.
+    TrustNameBlock,
+    /// A learner keeps an index of names that was built before a restore.
+    KeepNamesAfterRestore,
+    /// The index of names claims to cover a value that could not be read.
+    CoverUnreadable,
+    /// A search of the index that stops at its limit claims to be complete.
+    SkipBeyondLimit,
+    /// The index of names takes the last event of a span for its newest one.
+    TimesOnlyRise,
+    /// A reader whose next value is deleted goes on at the oldest value.
+    ResumeAfterDeleted,
+    /// A stream that resumes beyond the end of the list waits there.
+    AwaitLostIndex,
+    /// A stream that resumes inside a gap goes on after the gap.
+    ResumeInsideGap,
+    /// A cursor from before a restore is used without a check.
+    TrustOldCursor,
 }

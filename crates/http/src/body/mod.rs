@@ -57,6 +57,8 @@ enum Kind {
     Relay(Relay),
     Events(EventStream),
     Interruptible(Interruptible),
+    /// These bytes, and then another body.
+    Preceded(Bytes, Box<Body>),
 }
 
 /// Another node's response body, which is forwarded as it arrives.
@@ -118,6 +120,13 @@ impl Body {
         (sender, reader_gone, Self(Kind::Channel(channel, guard)))
     }
 
+    /// Returns a body that sends `first` before this body.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn preceded_by(self, first: Bytes) -> Self {
+        Self(Kind::Preceded(first, Box::new(self)))
+    }
+
     /// Creates a body that forwards another node's response, and fails if that is still pending at
     /// `deadline`.
     pub(super) fn relay(body: Incoming, deadline: Pin<Box<Sleep>>) -> Self {
@@ -162,6 +171,11 @@ impl HttpBody for Body {
                 events.poll_next(cx).map(|chunk| chunk.map(|bytes| Ok(Frame::data(bytes))))
             }
             Kind::Interruptible(body) => body.poll_frame(cx),
+            Kind::Preceded(first, rest) => {
+                let first = std::mem::take(first);
+                *self = std::mem::replace(&mut **rest, Self::empty());
+                Poll::Ready(Some(Ok(Frame::data(first))))
+            }
         }
     }
 
@@ -171,7 +185,9 @@ impl HttpBody for Body {
             Kind::WithTrailers(_, trailers) => trailers.is_none(),
 
             Kind::Relay(relay) => relay.body.is_end_stream(),
-            Kind::Channel(..) | Kind::Events(_) | Kind::Interruptible(_) => false,
+            Kind::Channel(..) | Kind::Events(_) | Kind::Interruptible(_) | Kind::Preceded(..) => {
+                false
+            }
         }
     }
 
@@ -183,7 +199,8 @@ impl HttpBody for Body {
             Kind::Channel(..)
             | Kind::Events(_)
             | Kind::WithTrailers(..)
-            | Kind::Interruptible(_) => SizeHint::default(),
+            | Kind::Interruptible(_)
+            | Kind::Preceded(..) => SizeHint::default(),
         }
     }
 }

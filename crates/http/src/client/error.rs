@@ -1,5 +1,6 @@
 //! The errors of the client. Each error tells whether the request may have reached the node.
 
+use std::io::{self, ErrorKind::UnexpectedEof};
 use std::time::Duration;
 
 use crate::address::Address;
@@ -94,7 +95,11 @@ pub fn with_causes(error: &impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let next = error.to_string();
+        // rustls describes a closed connection with the address of its manual.
+        let is_closed =
+            error.downcast_ref().is_some_and(|error: &io::Error| error.kind() == UnexpectedEof);
+        let next =
+            if is_closed { "the connection was closed".to_owned() } else { error.to_string() };
         if !text.ends_with(&next) {
             text.push_str(": ");
             text.push_str(&next);
@@ -102,4 +107,20 @@ pub fn with_causes(error: &impl std::error::Error) -> String {
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("connection error")]
+    struct ConnectionError(#[source] io::Error);
+
+    #[test]
+    fn a_closed_tls_connection_is_described_in_words() {
+        let cause = io::Error::new(UnexpectedEof, "no close_notify: https://docs.rs/rustls");
+        let text = with_causes(&ConnectionError(cause));
+        assert_eq!(text, "connection error: the connection was closed");
+    }
 }

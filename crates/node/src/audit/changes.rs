@@ -1,7 +1,10 @@
 //! Decides which changes of keys and users appear in the audit log, and describes them.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use paxosd_core::kv::users::{Edit, Permission, Role};
-use paxosd_core::kv::{Extras, KeyRange, Op, Request, RequestResult, Txn};
+use paxosd_core::kv::{Extras, KeyRange, Named, Op, Request, RequestResult, Txn};
 use paxosd_core::types::Revision;
 
 use super::{Line, Origin};
@@ -19,7 +22,7 @@ impl Line {
     ) -> Option<Box<Self>> {
         let (action, mut detail) = action_and_detail(request, audits_writes)?;
         if let Some(Extras { then, or_else, .. }) = extras.filter(|extras| extras.appends()) {
-            let appends = format!("append {} or else {} values", then.len(), or_else.len());
+            let appends = describe_appends(then, or_else);
             detail = if detail.is_empty() { appends } else { format!("{detail}; {appends}") };
         }
         Some(Origin::current()?.line(action, Some(detail)))
@@ -106,6 +109,20 @@ fn describe_write(op: &Op) -> Option<String> {
     })
 }
 
+/// Describes the values that the two branches of a transaction append, with the names of events.
+fn describe_appends(then: &[Bytes], or_else: &[Bytes]) -> String {
+    let mut text = format!("append {} or else {} values", then.len(), or_else.len());
+    for (label, values) in [("events", then), ("or else events", or_else)] {
+        let mut seen = BTreeSet::new();
+        let names = values.iter().filter_map(|value| Some(Named::split(value)?.0));
+        let names: Vec<_> = names.filter(|name| seen.insert(*name)).map(quoted).collect();
+        if !names.is_empty() {
+            text = format!("{text}; {label} {}", names.join(", "));
+        }
+    }
+    text
+}
+
 /// Describes an edit of the users or roles. Returns `None` for logins, which are not audited here.
 fn describe_edit(edit: &Edit) -> Option<String> {
     let user = |name: &String| format!("user {}", quoted(name.as_bytes()));
@@ -176,6 +193,14 @@ mod tests {
     use paxosd_core::kv::{Delete, Put};
 
     use super::*;
+
+    #[test]
+    fn appends_are_described_with_the_names_of_their_events() {
+        let event = |name: &str| Named::join(name.as_bytes(), b"1").unwrap();
+        let then = [event("a\n"), "2".into(), event("b"), event("a\n")];
+        let expected = r"append 4 or else 1 values; events 'a\n', 'b'; or else events 'c'";
+        assert_eq!(describe_appends(&then, &[event("c")]), expected);
+    }
 
     #[test]
     fn a_deletion_is_found_at_any_depth_and_its_keys_stay_text() {

@@ -225,6 +225,14 @@ impl ListClient {
         self.gateway.ask(Call::Responses).await.ok_or(CallError::Stopping)
     }
 
+    /// Like [`responses`](Self::responses), but the values are in their stored form, which includes
+    /// their names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn responses_with_names(&self) -> Vec<Response> {
+        crate::gateway::responses_with_names(&self.shared)
+    }
+
     /// Starts a task that fetches from the learners the values that were written through this node
     /// before it restarted, so that [`responses`](Self::responses) still returns them.
     pub fn restore_responses(&self) {

@@ -1,5 +1,6 @@
 //! Reads from the learner of this node, and refuses reads while that learner must not serve.
 
+use std::ops::Range;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::resume::ListState;
 use paxosd_core::types::{AcceptorId, CommandId, Index};
 use paxosd_http::QuorumState;
 use paxosd_survey::files::FileReport;
@@ -17,7 +19,8 @@ use tracing::error;
 use super::CallError;
 use crate::Shared;
 use crate::learner::{
-    Asker, Call, Caller, LearnerHandle, Missing, Plan, Text, TooManyReads, ValueSource, Wanted,
+    Asker, Call, Caller, EarlierEvents, LearnerHandle, Missing, Plan, Selection, Text,
+    TooManyReads, ValueSource, Wanted, without_names,
 };
 
 /// The error text for a read at a learner that has not caught up yet.
@@ -144,10 +147,40 @@ impl LocalLearner {
     /// When the learner has a fault by now, or the next value is deleted or cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Result<Bytes, CallError> {
         let piece = self.serving()?.piece(caller, text).await.ok_or(CallError::Stopping)?;
-        piece.map_err(|missing| match missing {
-            Missing::Deleted { from, oldest } => CallError::Deleted { from, oldest },
-            Missing::Unreadable(error) => report_unreadable_log(&error),
-        })
+        piece.map_err(error_for_missing_values)
+    }
+
+    /// Returns which values the learner has.
+    #[doc(hidden)]
+    pub fn list_state(&self) -> Result<ListState, CallError> {
+        self.serving()?.list_state(&self.shared).ok_or(CallError::NotCaughtUp)
+    }
+
+    /// Returns the digest of the write that has appended the value at `index`, for a cursor.
+    #[doc(hidden)]
+    pub async fn digest_at(&self, index: Index, timeout: Duration) -> Result<u64, CallError> {
+        let digest = self.with_timeout(timeout, self.serving()?.digest_at(index)).await?;
+        digest.map_err(error_for_missing_values)
+    }
+
+    /// Returns an index from `from` on, such that all events between the two are older than
+    /// `since_ms`.
+    #[doc(hidden)]
+    pub async fn skip_older(&self, from: Index, since_ms: u64) -> Result<Index, CallError> {
+        self.serving()?.skip_older(from, since_ms).await.ok_or(CallError::Stopping)
+    }
+
+    /// Returns the newest selected events in `range`, whose values must be delivered. The result may
+    /// be empty, but it passes at least one value.
+    #[doc(hidden)]
+    pub async fn earlier_events(
+        &self,
+        selection: &Selection,
+        range: Range<Index>,
+    ) -> Result<EarlierEvents, CallError> {
+        let learner = self.serving()?;
+        let found = learner.earlier_events(&learner.room.caller(), selection, range).await;
+        found.ok_or(CallError::Stopping)?.map_err(error_for_missing_values)
     }
 
     /// The newest values that are `wanted`.
@@ -155,8 +188,15 @@ impl LocalLearner {
     /// # Errors
     /// When the log cannot be read in time.
     pub async fn newest(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
-        let values =
-            self.with_timeout(self.shared.client_timeout(), self.handle.newest(wanted)).await?;
+        self.newest_with_names(wanted).await.map(without_names)
+    }
+
+    /// Like [`newest`](Self::newest), but the values are in their stored form, which includes their
+    /// names.
+    #[doc(hidden)]
+    pub async fn newest_with_names(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
+        let search = self.handle.newest_with_names(wanted);
+        let values = self.with_timeout(self.shared.client_timeout(), search).await?;
         values.map_err(|error| report_unreadable_log(&error))
     }
 
@@ -266,6 +306,13 @@ fn fail_if_deleted(plan: Plan) -> Result<Plan, CallError> {
     match plan.place {
         ValueSource::Deleted(oldest) => Err(CallError::Deleted { from: plan.from, oldest }),
         ValueSource::Memory(_) | ValueSource::Disk(..) => Ok(plan),
+    }
+}
+
+fn error_for_missing_values(missing: Missing) -> CallError {
+    match missing {
+        Missing::Deleted { from, oldest } => CallError::Deleted { from, oldest },
+        Missing::Unreadable(error) => report_unreadable_log(&error),
     }
 }
 

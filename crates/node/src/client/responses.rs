@@ -4,8 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::StatusCode;
+use paxosd_core::kv::Named;
 use paxosd_core::types::{Index, LearnerId, NodeId};
 use paxosd_http::{Address, ClientError};
 use serde::Deserialize;
@@ -30,6 +33,8 @@ struct DeliveriesBody<'a> {
 #[derive(Deserialize)]
 struct DeliveryBody<'a> {
     index: u64,
+    key: Option<String>,
+    key_base64: Option<String>,
     #[serde(borrow)]
     value: &'a RawValue,
     /// The ballot at which the value was chosen, as a proposal number.
@@ -93,10 +98,14 @@ fn parse_deliveries(body: &[u8], now_ms: u64) -> Option<Vec<gateway::Response>> 
     body.deliveries
         .iter()
         .map(|delivery| {
+            let json = delivery.value.get().as_bytes();
+            let decoded = || STANDARD.decode(delivery.key_base64.as_ref()?).ok();
+            let name = delivery.key.clone().map(String::into_bytes).or_else(decoded);
+            let named = name.and_then(|name| Named::join(&name, json));
             Some(gateway::Response {
                 learner,
                 proposal_number: delivery.proposal_number,
-                value: Bytes::copy_from_slice(delivery.value.get().as_bytes()),
+                value: named.unwrap_or_else(|| Bytes::copy_from_slice(json)),
                 learned_at_ms: delivery.learned_at_ms,
                 received_at_ms: now_ms,
                 index: Index::new(delivery.index),

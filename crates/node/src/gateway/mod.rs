@@ -27,7 +27,8 @@ use paxosd_core::types::{
 use tokio::sync::{mpsc, oneshot};
 
 use self::link_reads::LinkReads;
-use self::responses::{Responses, appended_values};
+pub(crate) use self::responses::Responses;
+use self::responses::appended_values;
 use super::Shared;
 use super::breaks::Break;
 use super::inbox::{Input, Received};
@@ -141,6 +142,14 @@ pub struct Response {
     pub request: CommandId,
 }
 
+/// Returns the newest delivered values that were written through this node, oldest first. They are in
+/// their stored form, which includes their names.
+#[doc(hidden)]
+#[must_use]
+pub fn responses_with_names(shared: &Shared) -> Vec<Response> {
+    shared.responses.lock().all()
+}
+
 /// The state of the gateway's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskStatus {
@@ -217,8 +226,6 @@ struct Task {
     /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
     /// an entry, while lookups are rare.
     recent_outcomes: VecDeque<(CommandId, WriteResult)>,
-    /// The newest values that were written through this gateway, for `/get-responses`.
-    responses: Responses,
     /// The request id that was issued last.
     last_issued_id: Option<CommandId>,
     /// The learner whose message is being handled.
@@ -252,7 +259,6 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         open_requests: BTreeMap::new(),
         open_request_bytes: 0,
         recent_outcomes: VecDeque::new(),
-        responses: Responses::default(),
         last_issued_id: None,
         reporting_learner: None,
         link_reads: LinkReads::new(shared.random_u64()),
@@ -465,16 +471,18 @@ impl Task {
                 super::send_reply(reply, if is_never_sent { Err(NeverSent) } else { Ok(known) });
             }
             Call::Responses(reply) => {
-                super::send_reply(reply, self.responses.all());
+                super::send_reply(reply, self.shared.responses.lock().all_without_names());
             }
             Call::Restore(older) => {
                 let kept = self.config.client.responses_kept;
-                self.responses.restore(older, kept);
+                self.shared.responses.lock().restore(older, kept);
             }
             Call::Status(reply) => {
                 self.shared.metrics.backlog().send_replace(self.gateway.backlog(now));
-                let status =
-                    TaskStatus { gateway: self.gateway.status(), responses: self.responses.len() };
+                let status = TaskStatus {
+                    gateway: self.gateway.status(),
+                    responses: self.shared.responses.lock().len(),
+                };
                 super::send_reply(reply, status);
             }
         }
@@ -562,7 +570,7 @@ impl Task {
                 index,
                 request,
             };
-            self.responses.push(response, kept);
+            self.shared.responses.lock().push(response, kept);
             index = index.next();
         }
     }

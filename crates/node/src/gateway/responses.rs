@@ -14,8 +14,8 @@ use super::Response;
 /// applies the same limit when it restores the values after a restart.
 const KEPT_VALUE_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the values that a command has appended to the list of values, with the index of the
-/// first one. `sent` is the command's payload: either the values themselves, or one encoded
+/// Returns the values that a command has appended to the list of values, in their stored form,
+/// with the index of the first one. `sent` is the command's payload: either the values themselves, or one encoded
 /// key-value request.
 pub(super) fn appended_values(
     result: &WriteResult,
@@ -33,13 +33,14 @@ pub(super) fn appended_values(
     let values = extras.values(receipt.succeeded);
     let first = values.iter().fold(receipt.last_index.next(), |index, _| index.previous());
     // Copy the values, because a slice would pin the entire request.
-    let copies = values.iter().map(|value| Bytes::copy_from_slice(&Named::json_of(value.clone())));
+    let copies = values.iter().map(|value| Bytes::copy_from_slice(value));
     (!receipt.is_repeat).then(|| (first, copies.collect()))
 }
 
-/// The newest delivered values of this gateway, oldest first.
+/// The newest delivered values of this gateway, oldest first. They are in their stored form, which
+/// includes their names.
 #[derive(Debug, Default)]
-pub(super) struct Responses {
+pub(crate) struct Responses {
     /// The remembered values with their details, oldest first.
     kept: VecDeque<Response>,
     /// The total size of the kept values.
@@ -54,6 +55,13 @@ impl Responses {
     /// Returns a copy of all remembered values, oldest first.
     pub(super) fn all(&self) -> Vec<Response> {
         self.kept.iter().cloned().collect()
+    }
+
+    /// Like [`Responses::all`], but each value is only its JSON.
+    pub(super) fn all_without_names(&self) -> Vec<Response> {
+        let without_name =
+            |kept: &Response| Response { value: Named::json_of(kept.value.clone()), ..*kept };
+        self.kept.iter().map(without_name).collect()
     }
 
     /// Adds a response, and drops the oldest ones beyond `count_max` or the limit on bytes.

@@ -10,6 +10,7 @@ use paxosd_core::paxos::learner::{Known, LearnerStatus};
 use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, ValueFile};
 use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::Gaps;
+use paxosd_core::resume::ListState;
 use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use paxosd_core::watch::{ChannelId, ToHub};
@@ -18,7 +19,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::HubChannel;
 use super::log_writer::LogProgress;
+use super::names::NameIndex;
 use super::read::{PieceBudget, Plan};
+use crate::Shared;
 use crate::inbox::Input;
 
 /// The maximum number of watches that one learner serves for client nodes that run an older
@@ -160,6 +163,8 @@ pub struct LearnerHandle {
     /// For recent paginated range reads, caches how many keys remain after the page. The next page
     /// then need not count them again. Locked only to get or insert one entry.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,
+    /// The index of event names.
+    pub(super) names: Arc<NameIndex>,
     /// Allows one backup at a time.
     #[doc(hidden)]
     pub backups: Arc<Semaphore>,
@@ -176,6 +181,15 @@ impl LearnerHandle {
     #[must_use]
     pub fn is_loading(&self) -> bool {
         *self.loading.borrow()
+    }
+
+    /// Returns which values the learner has, or `None` until the cluster is formed.
+    pub(crate) fn list_state(&self, shared: &Shared) -> Option<ListState> {
+        // The end is published after the gaps before it, so read it first.
+        let end = self.delivered.borrow().next();
+        let gaps = self.gaps.borrow().clone();
+        let oldest = *self.oldest.borrow();
+        Some(ListState { history: shared.cluster.founded()?, oldest, end, gaps })
     }
 
     /// Passes a client node's messages to the hub, which serves this learner's watches. Returns

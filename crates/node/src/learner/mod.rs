@@ -9,6 +9,7 @@
 //!   without a call.
 //! - `transfer` serves other learners, and `install` installs their snapshots.
 //! - `repair` carries out the learner's repair actions.
+//! - `names` keeps the index of event names.
 //! - `long_turns` moves turns that take long to another thread.
 //! - `log_writer`, `log_thread` and `background_jobs` write the log.
 
@@ -19,6 +20,7 @@ mod install;
 mod log_thread;
 mod log_writer;
 mod long_turns;
+mod names;
 mod notices;
 mod opening;
 mod published;
@@ -59,10 +61,12 @@ pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, ReopenReason};
 use self::long_turns::TurnInputs;
+use self::names::NameIndex;
 use self::published::PublishedState;
-#[doc(hidden)]
-pub use self::read::Selection;
+pub(crate) use self::read::without_names;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
+#[doc(hidden)]
+pub use self::read::{EarlierEvents, KeyField, Selection};
 use self::read::{PendingReadReplies, Tail};
 use self::reads::WaitingRead;
 use self::start::settings_of;
@@ -101,6 +105,8 @@ struct Task {
     log_positions: Marks,
     /// The newest delivered entries, in memory.
     tail: Tail,
+    /// The index of event names.
+    names: Arc<NameIndex>,
     /// The last slot that is on disk.
     durable_slot: Slot,
     /// The reads that wait until the learner has delivered enough slots to serve them.
@@ -516,11 +522,15 @@ impl Task {
         for entry in &entries {
             self.checkpoints.on_delivered(&entry.delivered);
         }
+        let has_values = |entry: &&Entry| entry.delivered.last_index >= entry.delivered.first_index;
+        let value_bytes =
+            entries.iter().filter(has_values).map(|it| it.delivered.batch.len()).sum();
         self.log_writer.send_entries(entries).await;
         if self.log_writer.is_queue_memory_exhausted() {
             self.learner.pause(true);
         }
         self.publish_delivered();
+        self.names.on_values_delivered(value_bytes);
         self.serve_reads_awaiting_delivery();
         self.tail.trim(self.durable_slot);
     }

@@ -12,6 +12,7 @@ use paxosd_core::types::{Index, Slot};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::log_writer::LogWriter;
+use super::names::{NameIndex, run_indexer};
 use super::opening::{LoadedState, open_log};
 use super::read::{PendingReadReplies, PieceBudget, Tail};
 use super::{
@@ -39,6 +40,7 @@ pub fn start(
     shared.metrics.archive().load_and_persist_in(directory.path());
     let snapshots = directory.snapshots();
     let reader = directory.reader();
+    let names = Arc::new(NameIndex::new(directory.path()));
     let (log, LoadedState { learner, marker, marks, checkpoints }) =
         open_log(shared, &mut directory)?;
     let log_writer = LogWriter::start(shared, directory, log, sender.downgrade())?;
@@ -51,6 +53,7 @@ pub fn start(
         log_writer,
         log_positions: Marks::default(),
         tail: Tail::after(Index::ZERO),
+        names,
         durable_slot: Slot::ZERO,
         reads: ReadQueue::default(),
         unsent_read_replies: PendingReadReplies::default(),
@@ -70,6 +73,7 @@ pub fn start(
     task.initialize(marks);
     let handle = task.create_handle(sender.clone());
     shared.tracker.spawn(task.run(inbox));
+    shared.tracker.spawn(run_indexer(shared.clone(), handle.clone()));
     Ok(handle)
 }
 
@@ -105,6 +109,9 @@ impl Task {
         self.tail.set_gaps(gaps.clone());
         self.published.gaps.send_replace(gaps);
         self.published.caught_up.send_replace(self.learner.has_caught_up());
+        if !self.learner.has_caught_up() {
+            self.names.invalidate();
+        }
         self.publish_delivered();
         self.published.oldest.send_replace(self.tail.oldest());
         self.published.deleted_slot.send_replace(Slot::ZERO);
@@ -132,6 +139,7 @@ impl Task {
             demands_users: self.published.are_users_enabled.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             page_counts: Arc::default(),
+            names: self.names.clone(),
             backups: Arc::new(Semaphore::new(1)),
         }
     }

@@ -10,6 +10,7 @@ mod etcd;
 mod files;
 mod grpc;
 mod handovers;
+mod name_index;
 mod network;
 mod process;
 mod slowness;
@@ -47,6 +48,7 @@ pub use self::files::FileMetrics;
 pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
 #[doc(hidden)]
 pub use self::handovers::HandoverMetrics;
+use self::name_index::NameIndexGauges;
 #[doc(hidden)]
 pub use self::network::RoundTrips;
 #[doc(hidden)]
@@ -144,6 +146,7 @@ pub struct Metrics {
     /// The metrics of damaged files and a full disk.
     files: FileMetrics,
     slowness: SlownessGauges,
+    name_index: NameIndexGauges,
     handovers: HandoverMetrics,
     grpc: GrpcMetrics,
 }
@@ -265,6 +268,7 @@ impl Metrics {
             capacity: CapacityGauges::default(),
             files: FileMetrics::default(),
             slowness: SlownessGauges::default(),
+            name_index: NameIndexGauges::default(),
             handovers: HandoverMetrics::default(),
             grpc: GrpcMetrics::new(),
             registry: Arc::default(),
@@ -331,17 +335,23 @@ impl Metrics {
             "Log lines dropped because standard error was not read in time",
             dropped,
         );
-        metrics.watches.register(&mut registry);
-        metrics.archive.register(&mut registry);
-        metrics.config.register(&mut registry);
-        metrics.gauges.register(&mut registry);
-        metrics.capacity.register(&mut registry);
-        metrics.files.register(&mut registry);
-        metrics.slowness.register(&mut registry);
-        metrics.handovers.register(&mut registry);
+        metrics.register_groups(&mut registry);
         registry.register_collector(Box::new(network::NetworkMetrics(metrics.round_trips.clone())));
         LazyLock::force(&process::PROCESS_START_UNIX_S);
         Self { registry: Arc::new(registry), ..metrics }
+    }
+
+    /// Registers the metrics that have a module of their own.
+    fn register_groups(&self, registry: &mut Registry) {
+        self.watches.register(registry);
+        self.archive.register(registry);
+        self.config.register(registry);
+        self.gauges.register(registry);
+        self.capacity.register(registry);
+        self.files.register(registry);
+        self.slowness.register(registry);
+        self.name_index.register(registry);
+        self.handovers.register(registry);
     }
 
     /// Counts a request.
@@ -420,6 +430,10 @@ impl Metrics {
     #[must_use]
     pub fn recent_sync_time(&self) -> Duration {
         self.last_syncs.recent_median()
+    }
+
+    pub(crate) const fn name_index(&self) -> &NameIndexGauges {
+        &self.name_index
     }
 
     /// Records the time of a sync that has only tested the disk.

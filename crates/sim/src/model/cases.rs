@@ -12,7 +12,7 @@ use crate::kv::{
 };
 use crate::rollout::first_seeds_hold;
 use crate::straggler::leaders;
-use crate::{bulk, distance, fleet, learner_choice, mounts, slow, takeover, transit};
+use crate::{bulk, distance, events, fleet, learner_choice, mounts, slow, takeover, transit};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -489,4 +489,13 @@ pub const CASES: &[Case] = &[
         bug: Bug::ForgetSlowProposer,
         play: leaders::a_near_machine_succeeds_a_leader_after_its_own_restart,
     },
+    Case { bug: Bug::TrustNameBlock, play: events::first_seeds_hold },
+    Case { bug: Bug::KeepNamesAfterRestore, play: events::first_seeds_hold },
+    Case { bug: Bug::CoverUnreadable, play: events::first_seeds_hold },
+    Case { bug: Bug::SkipBeyondLimit, play: events::first_seeds_hold },
+    Case { bug: Bug::TimesOnlyRise, play: events::first_seeds_hold },
+    Case { bug: Bug::ResumeAfterDeleted, play: events::first_seeds_hold },
+    Case { bug: Bug::AwaitLostIndex, play: events::first_seeds_hold },
+    Case { bug: Bug::ResumeInsideGap, play: events::first_seeds_hold },
+    Case { bug: Bug::TrustOldCursor, play: events::first_seeds_hold },
 ];

@@ -1,6 +1,7 @@
 //! Tests the simulator from outside, and runs its fixed seeds.
 
 mod check;
+mod events;
 mod histories;
 mod judges;
 mod model;

@@ -26,6 +26,16 @@ fn the_recipes_hold_while_their_programs_are_killed_and_paused() {
 }
 
 #[test]
+#[ignore = "needs Python"]
+fn the_outbox_fails_if_the_beginning_of_the_list_is_deleted() {
+    without_tls("the recipes speak plain HTTP");
+    let cluster = crate::list::resuming::start_with_deleted_event();
+    let mut script = python();
+    script.arg(path("tests/python/recipes.py")).env("RECIPES_AFTER_RETENTION", "1");
+    run(script.arg(url(&cluster, "client1")));
+}
+
+#[test]
 #[ignore = "needs schemathesis"]
 fn schemathesis_finds_no_answer_that_contradicts_the_description() {
     testkit::turns::heavy("it runs a load");

@@ -25,6 +25,24 @@ fn a_transaction_needs_the_rights_on_its_keys_and_on_the_list() {
 }
 
 #[test]
+fn a_caller_that_may_only_write_appends_events_and_reads_nothing() {
+    let cluster = cluster_of(&[("sensor", "may: [write], prefixes: [sensors/]")]);
+    let port = cluster.node("client1").api_port;
+    let status = |call, body: &Value| ask(port, "sensor", call, body).status;
+    let event = |name| json!({ "key": name, "value": 21 });
+    assert_eq!(status("POST /txn", &appending(&["sensors/1"])), 200);
+    assert_eq!(status("POST /events", &event("sensors/1")), 200);
+    assert_eq!(status("POST /events", &event("orders/1")), 403);
+    for reading in [
+        json!({ "then": [{ "get": { "key": "sensors/1" } }] }),
+        json!({ "if": [{ "key": "sensors/1", "exists": true }] }),
+        json!({ "if": [{ "last_index": 2 }] }),
+    ] {
+        assert_eq!(status("POST /txn", &reading), 403, "{reading}");
+    }
+}
+
+#[test]
 fn callers_do_not_share_idempotency_keys() {
     let cluster = cluster_of(&[TEAM_A, TEAM_B]);
     let put = |token: &str, path: &str| {

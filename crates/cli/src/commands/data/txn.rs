@@ -69,6 +69,11 @@ fn warn_of_null_conditions(text: &str) {
 
 /// Converts `error` into a failure. If the outcome is unknown, adds a hint on how to retry safely.
 fn to_failure(error: Error) -> Failure {
+    write_failure(error, "it is not known whether the transaction was applied")
+}
+
+/// Like [`to_failure`], with this `headline` for an unknown outcome.
+pub(super) fn write_failure(error: Error, headline: &str) -> Failure {
     let hint = error.idempotency_key().map_or_else(
         || "read the keys before you try again".to_owned(),
         |key| format!("to repeat it safely, run it again with --key {key:?}"),
@@ -77,7 +82,7 @@ fn to_failure(error: Error) -> Failure {
     if failure.exit != Exit::Unknown {
         return failure;
     }
-    failure.with_headline("it is not known whether the transaction was applied").prepend_hint(hint)
+    failure.with_headline(headline).prepend_hint(hint)
 }
 
 /// Returns a summary line, followed by the result of each operation as tab-separated fields.

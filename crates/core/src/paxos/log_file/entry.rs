@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::Entry;
-use crate::kv::{Extras, KeyRange, Named};
+use crate::kv::{Extras, Named};
 use crate::paxos::codec::command::{BatchBuilder, Encoded};
 use crate::paxos::codec::record::Record;
 use crate::paxos::state_machine::{Delivered, THEN_SKIPPED};
@@ -93,28 +93,11 @@ impl StoredEntry {
         values
     }
 
-    /// Returns the values whose indices are in `from..until`, filtered by the names that writers
-    /// can attach to values. A value whose name is in `names` is returned with that name. Any other
-    /// value is returned with `None` and an empty text, so that the reader can advance past its
-    /// index.
-    #[doc(hidden)]
-    pub fn events_in(
-        &self,
-        names: &KeyRange,
-        (from, until): (Index, Index),
-    ) -> impl Iterator<Item = (Option<Bytes>, ValueAt)> {
-        let matches = |named: &Named| names.contains(&named.name) || planted(Bug::MatchAnyName);
-        self.stored_in(from, until).into_iter().map(move |value| {
-            match Named::of(&value.value).filter(matches) {
-                Some(Named { name, json }) => (Some(name), ValueAt { value: json, ..value }),
-                None => (None, ValueAt { value: Bytes::new(), ..value }),
-            }
-        })
-    }
-
     /// Returns the values whose indices are in `from..until`, exactly as stored: a value that has a
     /// name still includes it. The hash of the list is computed over this form.
-    pub(in crate::paxos) fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
         let mut next = self.first_index;
         let mut time = None;
@@ -138,6 +121,13 @@ impl StoredEntry {
             }
         }
         values
+    }
+
+    /// Returns the index after the last value of this slot, or `first_index` if it has no value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn end_index(&self) -> Index {
+        self.first_index.plus(self.appending_commands().map(|write| write.count).sum())
     }
 
     /// Returns a copy of the entry with only the commands that added values to the list, and the

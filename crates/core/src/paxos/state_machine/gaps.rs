@@ -3,6 +3,8 @@
 //! Callers may have seen indices that a backup does not contain. A cluster that is restored from it
 //! continues at a higher index, so that no index ever has two different values.
 
+use std::ops::Range;
+
 use crate::types::Index;
 
 /// A range of indices without a value.
@@ -55,7 +57,7 @@ impl Gaps {
     }
 
     /// Returns how many values there are after the index `after`, up to and including `last`.
-    pub(in crate::paxos) fn values_between(&self, after: Index, last: Index) -> u64 {
+    pub(crate) fn values_between(&self, after: Index, last: Index) -> u64 {
         self.values_through(last).saturating_sub(self.values_through(after))
     }
 
@@ -80,6 +82,20 @@ impl Gaps {
     #[must_use]
     pub fn around(&self, index: Index) -> Option<Gap> {
         self.0.iter().copied().find(|gap| (gap.from..gap.until).contains(&index))
+    }
+
+    /// Returns the last range of indices before `end` that all have a value. The range is empty if
+    /// no index before `end` has a value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn values_before(&self, mut end: Index) -> Range<Index> {
+        for gap in self.0.iter().rev() {
+            if gap.until < end {
+                return gap.until..end;
+            }
+            end = end.min(gap.from);
+        }
+        Index::FIRST..end
     }
 
     /// The first index after the last gap.

@@ -3,31 +3,39 @@
 //! [`tail`] holds the newest values in memory, and *marks* give the positions of older ones on
 //! disk. [`text`] formats the values, and [`pieces`] bounds the memory of responses that are read
 //! slowly. Short replies to gateways are sent over links ([`pages`]), and all others over HTTP.
+//! [`forwards`] and [`backwards`] select events by their names.
 
+mod backwards;
 mod entries;
+mod forwards;
 mod newest;
 mod pages;
 mod pieces;
 mod search;
 mod tail;
 mod text;
+mod visit;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxosd_core::kv::Named;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
 use paxosd_core::types::Index;
 use paxosd_storage::scan;
 
+pub use self::backwards::EarlierEvents;
 use self::newest::NewestValuesSearch;
 pub use self::newest::Wanted;
 pub(super) use self::pages::{PendingReadReplies, link_read_reply};
+use self::pieces::PiecePermit;
 pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;
-pub use self::text::{Origin, Selection, Text};
+pub use self::text::{KeyField, Origin, Selection, Text};
+pub(super) use self::visit::EntryVisitor;
 use super::{Call, LearnerHandle};
 use crate::inbox::Input;
 
@@ -83,12 +91,19 @@ impl Plan {
     /// response in the format of `text`.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
+        self.short_with_names(text).map(without_names)
+    }
+
+    /// Like [`Plan::short`], but the values are in their stored form, which includes their names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn short_with_names(&self, text: &Text) -> Option<Vec<ValueAt>> {
         let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
             return None;
         };
         let mut values = Vec::new();
         let mut bytes = 0;
-        for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
+        for value in entries.iter().flat_map(|entry| entry.stored_in(self.from, self.until)) {
             bytes += text.estimated_text_bytes(value.value.len());
             if bytes > SHORT_RESPONSE_BYTES_MAX {
                 return None;
@@ -108,17 +123,18 @@ impl LearnerHandle {
     /// # Errors
     /// When the next value was deleted, or the log cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Option<Result<Bytes, Missing>> {
+        if text.has_filter() {
+            return Box::pin(self.piece_of_events(caller, text)).await;
+        }
         loop {
-            // Retry if the values were moved from the log to a file of old values after they were
-            // located, but before they were read.
             if let Some(piece) = self.try_piece(caller, text).await? {
                 return Some(piece);
             }
         }
     }
 
-    /// One attempt of [`piece`](Self::piece). Returns `Some(None)` if the log was deleted at the
-    /// position where the read began, so that the caller must retry.
+    /// One attempt of [`piece`](Self::piece). Returns `Some(None)` if the caller must try again:
+    /// the values were moved after they were located, or the response leaves all of them out.
     async fn try_piece(
         &self,
         caller: &Caller,
@@ -128,49 +144,62 @@ impl LearnerHandle {
         let find = |reply| Call::Find(from, until, reply);
         let share = caller.wait_for_previous_piece().await;
         let plan = self.ask(find).await?;
-        if let Some(values) = plan.short(text) {
-            let mut piece = Vec::new();
-            text.write(values, &mut piece, usize::MAX);
-            return Some(Some(Ok(share.attach_to_piece(piece))));
-        }
-        // The plan pins values in memory, so drop it before waiting for memory.
-        drop(plan);
-        let share = caller.reserve_piece_memory(share).await;
-        match self.ask(find).await?.place {
-            ValueSource::Memory(entries) => {
-                let mut piece = Vec::new();
-                for entry in &entries {
-                    if !text.write_entry(entry, &mut piece, share.bytes()) {
-                        break;
-                    }
+        let mut piece = Vec::new();
+        let share = if let Some(values) = plan.short_with_names(text) {
+            text.write(&values, &mut piece, usize::MAX);
+            share
+        } else {
+            // The plan pins values in memory, so drop it before waiting for memory.
+            drop(plan);
+            let share = caller.reserve_piece_memory(share).await;
+            match self.ask(find).await?.place {
+                ValueSource::Memory(entries) => {
+                    entries.iter().all(|entry| text.write_entry(entry, &mut piece, share.bytes()));
+                    share
                 }
-                text.end_piece(from, &mut piece);
-                // An empty piece would make the caller loop forever, so end the response instead.
-                (!piece.is_empty()).then(|| Some(Ok(share.attach_to_piece(piece))))
+                ValueSource::Deleted(oldest) => {
+                    return Some(Some(Err(Missing::Deleted { from, oldest })));
+                }
+                ValueSource::Disk(mark, until) => {
+                    return self.piece_from_disk(share, text, mark, until).await;
+                }
             }
-            ValueSource::Deleted(oldest) => Some(Some(Err(Missing::Deleted { from, oldest }))),
-            ValueSource::Disk(mark, until) => {
-                let mut rest = text.clone();
-                let read = self.read_log_blocking(mark, move |learner| {
-                    let mut piece = Vec::new();
-                    learner.scan_values(mark, |entry| {
-                        rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
-                    })?;
-                    rest.end_piece(from, &mut piece);
-                    Ok((share.attach_to_piece(piece), rest))
-                });
-                Some(read.await?.transpose().map(|read| match read {
-                    Ok((piece, _)) if piece.is_empty() => {
-                        Err(Missing::Unreadable(missing_values_error(mark)))
-                    }
-                    Ok((piece, rest)) => {
-                        *text = rest;
-                        Ok(piece)
-                    }
-                    Err(error) => Err(Missing::Unreadable(error)),
-                }))
-            }
+        };
+        if piece.is_empty() {
+            // Without progress, the caller would loop forever. End the response instead.
+            return (text.rest().0 != from).then_some(None);
         }
+        Some(Some(Ok(share.attach_to_piece(piece))))
+    }
+
+    /// Like [`try_piece`](Self::try_piece), for values that are on disk from the position `mark` up
+    /// to the index `until`.
+    async fn piece_from_disk(
+        &self,
+        share: PiecePermit,
+        text: &mut Text,
+        mark: Mark,
+        until: Index,
+    ) -> Option<Option<Result<Bytes, Missing>>> {
+        let mut rest = text.clone();
+        let read = self.read_log_blocking(mark, move |learner| {
+            let mut piece = Vec::new();
+            learner.scan_values(mark, |entry| {
+                rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
+            })?;
+            Ok((share.attach_to_piece(piece), rest))
+        });
+        Some(match read.await? {
+            Ok(None) => None,
+            Ok(Some((piece, rest))) if piece.is_empty() && rest.rest() == text.rest() => {
+                Some(Err(Missing::Unreadable(missing_values_error(mark))))
+            }
+            Ok(Some((piece, rest))) => {
+                *text = rest;
+                (!piece.is_empty()).then_some(Ok(piece))
+            }
+            Err(error) => Some(Err(Missing::Unreadable(error))),
+        })
     }
 
     /// Runs `read` on a thread that may block. Returns `Some(Ok(None))` if it failed because the
@@ -180,6 +209,18 @@ impl LearnerHandle {
         mark: Mark,
         read: impl FnOnce(&Self) -> Result<T, JournalError> + Send + 'static,
     ) -> Option<Result<Option<T>, JournalError>> {
+        Some(match self.run_blocking_read(read).await? {
+            Err(_) if self.is_deleted(mark) => Ok(None),
+            read => read.map(Some),
+        })
+    }
+
+    /// Runs `read` on a thread that may block, once it is its turn to read the disk. Returns `None`
+    /// if the node is stopping.
+    async fn run_blocking_read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
         let permit = self.reading.clone().acquire_owned().await.ok()?;
         let learner = self.clone();
         let read = tokio::task::spawn_blocking(move || {
@@ -187,10 +228,7 @@ impl LearnerHandle {
             let _permit = permit;
             read(&learner)
         });
-        Some(match read.await.ok()? {
-            Err(_) if self.is_deleted(mark) => Ok(None),
-            read => read.map(Some),
-        })
+        read.await.ok()
     }
 
     /// Whether the log was deleted at `mark`, so that it cannot be read there.
@@ -224,6 +262,16 @@ impl LearnerHandle {
     /// # Errors
     /// When the log cannot be read back as it was written.
     pub async fn newest(&self, wanted: Wanted) -> Option<Result<Vec<ValueAt>, JournalError>> {
+        Some(self.newest_with_names(wanted).await?.map(without_names))
+    }
+
+    /// Like [`newest`](Self::newest), but the values are in their stored form, which includes their
+    /// names.
+    #[doc(hidden)]
+    pub async fn newest_with_names(
+        &self,
+        wanted: Wanted,
+    ) -> Option<Result<Vec<ValueAt>, JournalError>> {
         loop {
             // Retry if values were deleted, or moved from the log to a file of old values, during
             // the attempt.
@@ -280,6 +328,14 @@ impl LearnerHandle {
     }
 }
 
+/// Replaces each value in its stored form by its JSON.
+pub(crate) fn without_names(mut values: Vec<ValueAt>) -> Vec<ValueAt> {
+    for stored in &mut values {
+        stored.value = Named::json_of(std::mem::take(&mut stored.value));
+    }
+    values
+}
+
 /// Returns the error for a log in which the values that should follow `mark` are missing.
 fn missing_values_error(Mark { position, index, .. }: Mark) -> JournalError {
     let reason = format!("values after index {index} are missing");
@@ -297,13 +353,13 @@ mod tests {
     use tokio::sync::{Semaphore, mpsc, watch};
 
     use super::*;
-    use crate::learner::CONCURRENT_LOG_READS_MAX;
+    use crate::learner::{CONCURRENT_LOG_READS_MAX, NameIndex};
 
     /// A log on disk.
     struct TestLog {
         reader: Reader,
         marks: Vec<Mark>,
-        _dir: TempDir,
+        dir: TempDir,
     }
 
     /// A log of one value in each slot, with three slots in each batch.
@@ -323,7 +379,7 @@ mod tests {
             marks.extend(more);
             store = next;
         }
-        TestLog { reader, marks, _dir: dir }
+        TestLog { reader, marks, dir }
     }
 
     /// A learner that has delivered `values` and holds the last `in_memory` of them in memory.
@@ -369,6 +425,7 @@ mod tests {
             reading: Arc::new(Semaphore::new(CONCURRENT_LOG_READS_MAX)),
             watches: Arc::new(Semaphore::new(1)),
             page_counts: Arc::default(),
+            names: Arc::new(NameIndex::new(log.dir.path())),
             backups: Arc::new(Semaphore::new(1)),
         };
         (learner, log)
@@ -435,7 +492,7 @@ mod tests {
 
     #[test]
     fn a_scan_returns_the_marks_that_it_passed() {
-        let TestLog { reader, marks, _dir } = write_log(&vec![Bytes::from_static(b"0"); 12]);
+        let TestLog { reader, marks, dir: _dir } = write_log(&vec![Bytes::from_static(b"0"); 12]);
         let mut seen = Vec::new();
         let passed = scan(&reader, marks[0], |entry| {
             seen.push(entry.slot.get());

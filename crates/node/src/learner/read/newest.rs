@@ -78,7 +78,7 @@ impl LogSectionValues<'_> {
     pub(super) fn add_matching_values(&mut self, entry: &StoredEntry) {
         let Wanted { from, origin, count_max, bytes_max } = self.search.wanted;
         self.search.scanned_log_bytes += entry.batch.len();
-        for value in entry.values() {
+        for value in entry.stored_in(Index::ZERO, Index::new(u64::MAX)) {
             if value.index < from || origin.is_some_and(|origin| origin != value.origin) {
                 continue;
             }

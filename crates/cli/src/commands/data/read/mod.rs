@@ -8,7 +8,7 @@ use paxosd_client::ValuesPage;
 use paxosd_config::Env;
 use paxosd_core::types::Role;
 
-use crate::args::{Format, ReadArgs};
+use crate::args::{Format, ReadOptions};
 use crate::connect::client::hints::read_failure;
 use crate::connect::find_gateways;
 use crate::output;
@@ -18,7 +18,8 @@ use crate::output::exit::{Exit, Failure};
 const DEFAULT_VALUE_LIMIT: u64 = 1000;
 
 /// Reads the values and prints them.
-pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
+pub(crate) async fn read(options: ReadOptions, env: &Env) -> Result<(), Failure> {
+    let ReadOptions { released: args, unnamed } = options;
     if args.limit == Some(0) && !args.follow {
         return Err(Failure::new(Exit::Usage, "--limit 0 prints nothing")
             .hint("add --follow to print new values only"));
@@ -26,8 +27,8 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     let nodes = find_gateways(&args.gateways, &[Role::Client, Role::Learner], env).await?;
     let client = nodes.client(&args.gateways, env)?.with_stale_reads(args.stale);
     let is_long = args.limit.is_some_and(|limit| limit > DEFAULT_VALUE_LIMIT);
-    if args.all || args.follow || (is_long && args.gateways.output == Format::Text) {
-        return pages::print_value_pages(&client, &args).await;
+    if args.all || args.follow || unnamed || (is_long && args.gateways.output == Format::Text) {
+        return pages::print_value_pages(&client, &args, unnamed).await;
     }
     let page = client.read(args.from, args.limit).await.map_err(read_failure);
     if args.gateways.output == Format::Json {
@@ -36,7 +37,7 @@ pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
     let page = page?;
     if args.limit.is_some_and(|limit| is_truncated(&page, args.from, limit)) {
         // A node limits the size of a response, so the rest needs more requests.
-        return pages::print_value_pages(&client, &args).await;
+        return pages::print_value_pages(&client, &args, unnamed).await;
     }
     output::print_bytes(format_value_lines(&page, args.numbered)?.as_bytes())?;
     // Explain an empty result only on a terminal. A script needs no notice, but a person may think
@@ -99,7 +100,7 @@ fn format_value_lines(page: &ValuesPage, numbered: bool) -> Result<String, Failu
         return Err(Failure::new(Exit::Error, "the answer has no index"));
     }
     let mut lines = String::new();
-    for (index, value) in (first..).zip(&page.values) {
+    for (index, value) in page.indices().zip(&page.values) {
         if numbered {
             lines.push_str(&index.to_string());
             lines.push('\t');

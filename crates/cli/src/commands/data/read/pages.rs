@@ -9,11 +9,19 @@ use crate::output;
 use crate::output::exit::Failure;
 use crate::output::pages::{json_on_one_line, report_connection_change};
 
-/// Prints the values that `args` select, with as many requests as that takes.
-pub(super) async fn print_value_pages(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
+/// Prints the values that `args` select, with as many requests as that takes. With `unnamed`,
+/// leaves out those that have a name.
+pub(super) async fn print_value_pages(
+    client: &Client,
+    args: &ReadArgs,
+    unnamed: bool,
+) -> Result<(), Failure> {
     let mut values = client.on_notice(report_connection_change).values(args.from.unwrap_or(1));
     if args.follow {
         values = values.follow();
+    }
+    if unnamed {
+        values = values.unnamed();
     }
     let mut has_begun = args.from.is_none() && !args.all;
     if has_begun {

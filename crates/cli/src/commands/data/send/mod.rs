@@ -79,7 +79,7 @@ fn success_message(sent: Appended) -> String {
 }
 
 /// Returns `text` as a JSON value: parsed if `is_json`, and otherwise as a JSON string.
-fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
+pub(super) fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
     if is_json {
         return RawValue::from_string(text).map_err(|error| {
             Failure::new(Exit::Usage, format!("the value is not JSON: {error}"))
@@ -90,7 +90,7 @@ fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
         .map_err(|error| Failure::new(Exit::Error, format!("cannot encode the value: {error}")))
 }
 
-fn read_stdin_text() -> Result<String, Failure> {
+pub(super) fn read_stdin_text() -> Result<String, Failure> {
     let mut bytes = Vec::new();
     io::stdin()
         .lock()

@@ -1,28 +1,42 @@
 //! Formats *events*, which are list values that have a name. Values whose names were not selected
 //! are skipped.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use paxosd_core::kv::KeyRange;
+use std::collections::VecDeque;
+
+use paxosd_core::kv::{KeyRange, Named};
+use paxosd_core::name_index::{Candidates, Direction, Search};
 use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::reads::Bookmark;
 use paxosd_core::types::Index;
-use serde_json::Value;
 
-use super::{Text, VALUE_OVERHEAD_BYTES, ValueFormat};
+use super::{KeyField, Text, VALUE_OVERHEAD_BYTES, ValueFormat};
 use crate::clock::rfc3339;
 use crate::learner::Plan;
 
 /// One chunk of a response ends after scanning this many bytes of the log, even if no event
 /// matched.
-const SCAN_BYTES_MAX: usize = 4 << 20;
+pub(in crate::learner::read) const SCAN_BYTES_MAX: usize = 4 << 20;
+
+/// It also ends after this many bytes of the entries to which the index of names has led it.
+pub(in crate::learner::read) const GUIDED_BYTES_MAX: usize = 64 << 20;
+
+/// A reader takes at most this many indices from the index of names at a time.
+pub(in crate::learner::read) const CANDIDATES_MAX: usize = 1024;
+
+/// A reader asks the index of names once it has scanned this many bytes without finding an event.
+const UNMATCHED_BYTES_MAX: usize = 64 << 10;
+
+/// The reader of one name asks at once, if it has more than this many values ahead. Such a search
+/// is always cheap, whereas that for a prefix reads all postings of the prefix in a run.
+const ONE_NAME_SCANNED_VALUES_MAX: u64 = 64;
 
 /// Which events a reader wants. An event is a list value that has a name.
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// The range of event names to return.
     pub names: KeyRange,
+    /// Events from before this time are left out. It counts milliseconds since 1970.
+    pub since_ms: u64,
     /// The maximum number of events in a page.
     pub limit: usize,
     /// Whether to include each event's value.
@@ -34,31 +48,103 @@ pub struct Selection {
 pub(super) struct EventFilter {
     /// Which events the reader has requested.
     selection: Selection,
-    /// For a paginated response, the reader's starting position and the list's highest delivered
-    /// index. `None` for a stream.
-    page: Option<(Bookmark, Index)>,
+    /// `None` for a stream.
+    page: Option<Page>,
     /// How many events have been written completely.
     events_written: usize,
     /// How many bytes of the log were scanned for the current chunk of the response.
     scanned_bytes: usize,
+    /// The same for the entries to which `candidates` have led.
+    guided_bytes: usize,
+    /// How many bytes of the log were scanned since the last selected event.
+    unmatched_bytes: usize,
+    /// The only values before `searched_until` that the reader must look at, in order. Empty if it
+    /// must look at all of them.
+    candidates: VecDeque<Index>,
+    /// The index of names has nothing more to say about the values before this index.
+    searched_until: Index,
+}
+
+/// What a page says besides its events.
+#[derive(Debug, Clone, Copy)]
+struct Page {
+    /// The reader's position before the page.
+    start: Bookmark,
+    /// The index at which the list begins.
+    oldest: Index,
+    /// The highest delivered index.
+    delivered: Index,
+}
+
+impl Selection {
+    /// Returns the fields with which each page of events ends. `oldest` is the index at which the
+    /// list begins.
+    #[must_use]
+    pub fn page_suffix(cursor: Bookmark, oldest: Index, delivered: Index) -> String {
+        let next = cursor.next;
+        format!(
+            "],\"next_index\":{next},\"delivered_index\":{delivered},\"oldest_index\":{oldest},\
+             \"cursor\":\"{cursor}\"}}\n"
+        )
+    }
+
+    pub(in crate::learner::read) const fn is_one_name(&self) -> bool {
+        matches!(self.names, KeyRange::One(_))
+    }
+
+    /// Returns the JSON object of the `stored` value, if that value is a selected event.
+    pub(in crate::learner::read) fn event_json(&self, stored: &ValueAt) -> Option<Vec<u8>> {
+        let named = self.selected(stored)?;
+        let json = if self.has_values { &*named.json } else { &[] };
+        Some([self.event_head(&named, stored).as_bytes(), json, b"}"].concat())
+    }
+
+    /// Splits the `stored` value, if it is a selected event.
+    fn selected(&self, stored: &ValueAt) -> Option<Named> {
+        Named::within(&stored.value, &self.names).filter(|_| stored.at_ms >= self.since_ms)
+    }
+
+    /// Formats the part of an event's JSON object that precedes its value.
+    fn event_head(&self, named: &Named, stored: &ValueAt) -> String {
+        let index = stored.index;
+        let key = KeyField::of(&named.name).to_json_member();
+        let time = rfc3339(stored.at_ms);
+        let end = if self.has_values { ",\"value\":" } else { "" };
+        format!("{{\"index\":{index},{key},\"time\":\"{time}\"{end}")
+    }
+}
+
+impl EventFilter {
+    fn new(selection: Selection, page: Option<Page>) -> Box<Self> {
+        Box::new(Self {
+            selection,
+            page,
+            events_written: 0,
+            scanned_bytes: 0,
+            guided_bytes: 0,
+            unmatched_bytes: 0,
+            candidates: VecDeque::new(),
+            searched_until: Index::ZERO,
+        })
+    }
+
+    /// Returns the index of the next value that a reader at `position` must look at.
+    fn next_wanted_index(&self, position: Index) -> Index {
+        self.candidates.front().map_or(position, |candidate| position.max(*candidate))
+    }
 }
 
 #[doc(hidden)]
 impl Text {
     /// Creates a page of the events in `plan`, for a reader whose position is `start`. The page may
-    /// end before the plan does.
+    /// end before the plan does. `oldest` is the index at which the list begins.
     #[must_use]
-    pub fn event_page(selection: Selection, plan: &Plan, start: Bookmark) -> Self {
-        let page = Some((start, plan.delivered));
+    pub fn event_page(selection: Selection, plan: &Plan, start: Bookmark, oldest: Index) -> Self {
+        let page = Page { start, oldest, delivered: plan.delivered };
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"events\":["),
             unwritten_suffix: Some(String::new()),
-            filter: Some(Box::new(EventFilter {
-                selection,
-                page,
-                events_written: 0,
-                scanned_bytes: 0,
-            })),
+            filter: Some(EventFilter::new(selection, Some(page))),
             ..Self::of(ValueFormat::Object, plan.from, plan.until)
         }
     }
@@ -66,10 +152,7 @@ impl Text {
     /// Restricts a stream to the events that match `selection`.
     #[must_use]
     pub fn selecting(self, selection: Option<Selection>) -> Self {
-        let filter = |selection| {
-            Box::new(EventFilter { selection, page: None, events_written: 0, scanned_bytes: 0 })
-        };
-        Self { filter: selection.map(filter), ..self }
+        Self { filter: selection.map(|selection| EventFilter::new(selection, None)), ..self }
     }
 
     /// Returns how many events have been written. Returns `None` if this response has no event
@@ -83,15 +166,49 @@ impl Text {
     /// this is not a page of events.
     #[must_use]
     pub fn bookmark(&self) -> Option<Bookmark> {
-        let (start, _) = self.filter.as_ref()?.page?;
-        let last = self.last_command_id.map_or(start.last, Bookmark::digest);
-        Some(Bookmark { next: self.next_index, last, ..start })
+        Some(self.bookmark_from(self.filter.as_ref()?.page?.start))
     }
 }
 
 impl Text {
     pub(in crate::learner::read) const fn has_filter(&self) -> bool {
         self.filter.is_some()
+    }
+
+    /// Returns the index of the next value that must be read from the log.
+    pub(in crate::learner::read) fn next_wanted_index(&self) -> Index {
+        let position = self.next_index;
+        self.filter.as_ref().map_or(position, |filter| filter.next_wanted_index(position))
+    }
+
+    /// Returns a search of the index of names, if one is likely to pay. Pass its result to
+    /// [`Text::follow`].
+    pub(in crate::learner::read) fn due_search(&self) -> Option<Search> {
+        let filter = self.filter.as_ref().filter(|it| it.searched_until <= self.next_index)?;
+        let Selection { names, limit, .. } = &filter.selection;
+        let values_ahead = self.end_index.beyond(self.next_index);
+        let is_due = filter.unmatched_bytes >= UNMATCHED_BYTES_MAX
+            || filter.selection.is_one_name() && values_ahead > ONE_NAME_SCANNED_VALUES_MAX;
+        (is_due && values_ahead > 1 && !self.is_inside_value()).then(|| Search {
+            names: names.clone(),
+            range: self.next_index..self.end_index,
+            direction: Direction::Forwards,
+            limit: (limit - filter.events_written).clamp(1, CANDIDATES_MAX),
+        })
+    }
+
+    /// Lets the response skip the values that the index of names has ruled out.
+    pub(in crate::learner::read) fn follow(&mut self, candidates: Candidates) {
+        let Some(filter) = &mut self.filter else { return };
+        match candidates {
+            Candidates::All { boundary } => filter.searched_until = boundary,
+            Candidates::Only { indices, boundary } => {
+                filter.searched_until = boundary;
+                filter.candidates = indices.into();
+                // Read the last value too, because a cursor needs its digest.
+                filter.candidates.push_back(boundary.previous());
+            }
+        }
     }
 
     /// Appends the selected events of `entry` to `piece`. Returns whether the piece has capacity
@@ -103,42 +220,71 @@ impl Text {
         piece: &mut Vec<u8>,
         bytes_max: usize,
     ) -> bool {
-        let from = self.next_index;
-        let Selection { names, limit, has_values } = &filter.selection;
-        for (name, value) in entry.events_in(names, self.rest()) {
+        let is_guided = !filter.candidates.is_empty();
+        let events_before = filter.events_written;
+        let from = filter.next_wanted_index(self.next_index);
+        let values = entry.stored_in(from, self.end_index);
+        for (expected, value) in (from.get()..).zip(&values) {
             // Some indices just before this value are missing, so end this chunk of the response
             // here. The reason for the gap is found when the next chunk is prepared.
-            if value.index != self.next_index {
+            if value.index.get() != expected {
                 return false;
             }
             let was_split = self.is_inside_value();
-            if let Some(name) = name {
-                if !was_split {
-                    let prefix = self.event_prefix(filter, &name, &value);
-                    if !piece.is_empty()
-                        && piece.len() + prefix.len() + VALUE_OVERHEAD_BYTES > bytes_max
-                    {
-                        return false;
-                    }
-                    piece.extend_from_slice(
-                        self.unwritten_prefix.take().unwrap_or_default().as_bytes(),
-                    );
-                    piece.extend_from_slice(prefix.as_bytes());
-                }
-                if *has_values && !self.write_json(&value.value, piece, bytes_max) {
+            if let Some(named) = filter.selection.selected(value) {
+                if !self.write_event(filter, &named, value, piece, bytes_max) {
                     return false;
                 }
-                piece.extend_from_slice(if filter.page.is_some() { b"}" } else { b"}\n\n" });
                 filter.events_written += 1;
             }
-            self.advance_past(&value);
-            if was_split || filter.events_written == *limit {
+            self.advance_past(value);
+            while filter.candidates.front().is_some_and(|index| *index < self.next_index) {
+                filter.candidates.pop_front();
+            }
+            if was_split || filter.events_written == filter.selection.limit {
                 return false;
             }
         }
-        filter.scanned_bytes += entry.batch.len();
-        self.next_index < self.end_index
-            && (self.next_index == from || filter.scanned_bytes < SCAN_BYTES_MAX)
+        // An entry without a wanted value costs a scan only if it lies after the reader's position.
+        let bytes =
+            if entry.first_index < from && values.is_empty() { 0 } else { entry.batch.len() };
+        *(if is_guided { &mut filter.guided_bytes } else { &mut filter.scanned_bytes }) += bytes;
+        let has_matched = filter.events_written > events_before;
+        filter.unmatched_bytes = if has_matched { 0 } else { filter.unmatched_bytes + bytes };
+        let has_budget =
+            filter.scanned_bytes < SCAN_BYTES_MAX && filter.guided_bytes < GUIDED_BYTES_MAX;
+        self.next_index < self.end_index && (values.is_empty() || has_budget)
+    }
+
+    /// Appends as much of one event as fits. Returns whether the event is now completely written.
+    fn write_event(
+        &mut self,
+        filter: &EventFilter,
+        named: &Named,
+        stored: &ValueAt,
+        piece: &mut Vec<u8>,
+        bytes_max: usize,
+    ) -> bool {
+        if !self.is_inside_value() {
+            let separator = match (filter.page, filter.events_written) {
+                (None, _) => format!("id: {}\ndata: ", self.id_of(stored)),
+                (Some(_), 0) => String::new(),
+                (Some(_), _) => ",".to_owned(),
+            };
+            let head = separator + &filter.selection.event_head(named, stored);
+            if !piece.is_empty() && piece.len() + head.len() + VALUE_OVERHEAD_BYTES > bytes_max {
+                return false;
+            }
+            piece.extend_from_slice(self.unwritten_prefix.take().unwrap_or_default().as_bytes());
+            piece.extend_from_slice(head.as_bytes());
+            // The rest of this value is read from here, even if the index has led past other values.
+            self.next_index = stored.index;
+        }
+        if filter.selection.has_values && !self.write_json(&named.json, piece, bytes_max) {
+            return false;
+        }
+        piece.extend_from_slice(if filter.page.is_some() { b"}" } else { b"}\n\n" });
+        true
     }
 
     /// Finishes `piece`, a chunk of a response with events that began at the index `from`.
@@ -151,36 +297,17 @@ impl Text {
         let may_end = !self.is_inside_value() && (next > from || next >= self.end_index);
         let Some(filter) = self.filter.as_mut().filter(|_| may_end) else { return };
         filter.scanned_bytes = 0;
+        filter.guided_bytes = 0;
         let end = match filter.page.zip(cursor) {
-            Some(((_, delivered), cursor)) => {
+            Some((Page { oldest, delivered, .. }, cursor)) => {
                 self.end_index = next;
                 self.unwritten_suffix = None;
-                format!(
-                    "{}],\"next_index\":{next},\"delivered_index\":{delivered},\
-                     \"cursor\":\"{cursor}\"}}\n",
-                    self.unwritten_prefix.take().unwrap_or_default()
-                )
+                let prefix = self.unwritten_prefix.take().unwrap_or_default();
+                prefix.to_owned() + &Selection::page_suffix(cursor, oldest, delivered)
             }
-            None if piece.is_empty() => format!("id: {}\n\n", next.previous()),
+            None if piece.is_empty() => self.position_report(),
             None => return,
         };
         piece.extend_from_slice(end.as_bytes());
-    }
-
-    /// Formats the part of an event that precedes its value.
-    fn event_prefix(&self, filter: &EventFilter, name: &Bytes, value: &ValueAt) -> String {
-        let index = self.next_index;
-        let time = rfc3339(value.at_ms);
-        let start = match (filter.page, filter.events_written) {
-            (None, _) => format!("id: {index}\ndata: "),
-            (Some(_), 0) => String::new(),
-            (Some(_), _) => ",".to_owned(),
-        };
-        let key = match str::from_utf8(name) {
-            Ok(text) => format!("\"key\":{}", Value::from(text)),
-            Err(_) => format!("\"key_base64\":\"{}\"", STANDARD.encode(name)),
-        };
-        let end = if filter.selection.has_values { ",\"value\":" } else { "" };
-        format!("{start}{{\"index\":{index},{key},\"time\":\"{time}\"{end}")
     }
 }

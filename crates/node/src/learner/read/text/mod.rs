@@ -2,16 +2,21 @@
 //! A piece may end inside a value, so a long value needs no more memory than many short ones.
 
 mod events;
+mod key_field;
 
 use std::io::Write as _;
 
 use bytes::Bytes;
+use paxosd_core::kv::Named;
 use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
+use paxosd_core::reads::Bookmark;
 use paxosd_core::types::{CommandId, EpochDigest, Index};
 use serde::Serialize;
 
 use self::events::EventFilter;
 pub use self::events::Selection;
+pub(super) use self::events::{CANDIDATES_MAX, GUIDED_BYTES_MAX, SCAN_BYTES_MAX};
+pub use self::key_field::KeyField;
 use super::Plan;
 use crate::clock::date_time;
 
@@ -43,13 +48,22 @@ pub struct Text {
     last_command_id: Option<CommandId>,
     /// Present if only values with certain names are wanted.
     filter: Option<Box<EventFilter>>,
+    /// Whether values that have a name are left out.
+    omits_named: bool,
+    /// The first and the last index of the values in a page that have a name. The page lists these
+    /// names after its values. It reads them again for that, because they could take megabytes.
+    named_indices: Option<(Index, Index)>,
+    /// If the ids of a stream are cursors, the reader's position at the start of the stream.
+    first_cursor: Option<Bookmark>,
 }
 
 /// How each value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ValueFormat {
-    /// An element of a JSON array, whose first element has the index `first`.
-    Item { first: Index },
+    /// An element of a JSON array.
+    Item { is_first: bool },
+    /// An element of a JSON array, with only the index and the name of a value that has a name.
+    Name { is_first: bool },
     /// A JSON object with the value and its metadata.
     Object,
     /// A server-sent event whose data is a JSON object with the value and its metadata.
@@ -95,7 +109,7 @@ impl Text {
             "],\"first_index\":{from},\"next_index\":{until},\"delivered_index\":{delivered},\
              \"consistency\":\"{consistency}\"}}\n"
         );
-        let value_format = ValueFormat::Item { first: from };
+        let value_format = ValueFormat::Item { is_first: true };
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"values\":["),
             unwritten_suffix: Some(tail),
@@ -109,6 +123,38 @@ impl Text {
     #[must_use]
     pub fn in_history(self, history: Option<EpochDigest>) -> Self {
         Self { history, ..self }
+    }
+
+    /// Makes a page or a stream leave out the values that have a name, if `omits_named` is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn omitting_named(self, omits_named: bool) -> Self {
+        Self { omits_named, ..self }
+    }
+
+    /// Makes a stream use cursors as its ids, if there is a `first_cursor`. That cursor must be the
+    /// position at which the stream begins.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cursors(self, first_cursor: Option<Bookmark>) -> Self {
+        Self { first_cursor, ..self }
+    }
+
+    /// Returns an event without data, whose id is the position of this stream. A browser resumes
+    /// after that id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn position_report(&self) -> String {
+        match self.first_cursor {
+            Some(first) => format!("id: {}\n\n", self.bookmark_from(first)),
+            None => format!("id: {}\n\n", self.next_index.previous()),
+        }
+    }
+
+    /// Moves a stream to `index`, because no value lies between its position and that index.
+    #[doc(hidden)]
+    pub fn skip_to(&mut self, index: Index) {
+        self.next_index = self.next_index.max(index);
     }
 
     /// Creates a response that is one JSON object, with the first value of `plan` and its metadata.
@@ -143,6 +189,9 @@ impl Text {
             history: None,
             last_command_id: None,
             filter: None,
+            omits_named: false,
+            named_indices: None,
+            first_cursor: None,
         }
     }
 
@@ -173,16 +222,20 @@ impl Text {
     /// low.
     pub(super) const fn estimated_text_bytes(&self, bytes: usize) -> usize {
         match self.value_format {
-            ValueFormat::Item { .. } => bytes + 1,
+            ValueFormat::Item { .. } | ValueFormat::Name { .. } => bytes + 1,
             ValueFormat::Object | ValueFormat::Event => bytes + VALUE_OVERHEAD_BYTES / 2,
         }
     }
 
     /// Writes the entire text at once. `values` must contain all its values.
     #[must_use]
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn whole(mut self, values: Vec<ValueAt>) -> Bytes {
         let mut piece = Vec::new();
-        self.write(values, &mut piece, usize::MAX);
+        self.write(&values, &mut piece, usize::MAX);
+        if matches!(self.value_format, ValueFormat::Name { .. }) {
+            self.write(&values, &mut piece, usize::MAX);
+        }
         Bytes::from(piece)
     }
 
@@ -194,31 +247,38 @@ impl Text {
         bytes_max: usize,
     ) -> bool {
         let Some(mut filter) = self.filter.take() else {
-            return self.write(entry.values_in(self.next_index, self.end_index), piece, bytes_max);
+            return self.write(&entry.stored_in(self.next_index, self.end_index), piece, bytes_max);
         };
         let has_capacity = self.write_events(&mut filter, entry, piece, bytes_max);
         self.filter = Some(filter);
         has_capacity
     }
 
-    /// Appends `values`, which must be in order, until `piece` has about `bytes_max` bytes. Returns
+    /// Appends `values`, which must be in order and in their stored form, until `piece` has about `bytes_max` bytes. Returns
     /// `true` if the piece has capacity left and the text needs more values.
     pub(super) fn write(
         &mut self,
-        values: impl IntoIterator<Item = ValueAt>,
+        values: &[ValueAt],
         piece: &mut Vec<u8>,
         bytes_max: usize,
     ) -> bool {
         piece.extend_from_slice(self.unwritten_prefix.take().unwrap_or_default().as_bytes());
         for value in values {
             if (self.next_index..self.end_index).contains(&value.index)
-                && !self.write_value(&value, piece, bytes_max)
+                && !self.write_value(value, piece, bytes_max)
             {
                 return false;
             }
         }
         if self.next_index < self.end_index {
             return true;
+        }
+        if let Some((first, last)) = self.named_indices.take() {
+            piece.extend_from_slice(b"],\"keys\":[");
+            self.value_format = ValueFormat::Name { is_first: true };
+            self.next_index = first;
+            self.end_index = last.next();
+            return false;
         }
         self.write_suffix(piece).expect("a vector takes all bytes");
         false
@@ -241,13 +301,37 @@ impl Text {
 
     /// Appends as much of `value` as fits. Returns whether the value is now completely written.
     fn write_value(&mut self, value: &ValueAt, piece: &mut Vec<u8>, bytes_max: usize) -> bool {
-        if self.next_value_bytes_written == 0 {
-            if !piece.is_empty() && piece.len() + VALUE_OVERHEAD_BYTES > bytes_max {
-                return false;
-            }
-            self.write_value_prefix(value, piece);
+        let named = Named::split(&value.value);
+        let key = named.map(|(name, _)| KeyField::of(name).to_json_member());
+        let overhead_bytes = VALUE_OVERHEAD_BYTES + key.as_ref().map_or(0, String::len);
+        if !self.is_inside_value() && !piece.is_empty() && piece.len() + overhead_bytes > bytes_max
+        {
+            return false;
         }
-        if !self.write_json(&value.value, piece, bytes_max) {
+        if let ValueFormat::Name { is_first } = self.value_format {
+            if let Some(key) = key {
+                let comma = if is_first { "" } else { "," };
+                let index = value.index;
+                piece.extend_from_slice(format!("{comma}{{\"index\":{index},{key}}}").as_bytes());
+                self.value_format = ValueFormat::Name { is_first: false };
+            }
+            self.next_index = value.index.next();
+            return true;
+        }
+        if named.is_some() && matches!(self.value_format, ValueFormat::Item { .. }) {
+            self.named_indices.get_or_insert((value.index, value.index)).1 = value.index;
+        }
+        if named.is_some() && self.omits_named {
+            self.advance_past(value);
+            if self.value_format == ValueFormat::Event {
+                piece.extend_from_slice(self.position_report().as_bytes());
+            }
+            return true;
+        }
+        if !self.is_inside_value() {
+            self.write_value_prefix(value, key, piece);
+        }
+        if !self.write_json(named.map_or(&value.value, |(_, json)| json), piece, bytes_max) {
             return false;
         }
         self.write_value_suffix(value, piece);
@@ -260,6 +344,18 @@ impl Text {
         self.next_index = value.index.next();
         self.next_value_bytes_written = 0;
         self.last_command_id = Some(value.id);
+    }
+
+    /// Returns the current position of a reader that has begun at `start`.
+    fn bookmark_from(&self, start: Bookmark) -> Bookmark {
+        let last = self.last_command_id.map_or(start.last, Bookmark::digest);
+        Bookmark { next: self.next_index, last, ..start }
+    }
+
+    /// Returns the id of the server-sent event for `value`.
+    fn id_of(&self, value: &ValueAt) -> String {
+        let Some(first) = self.first_cursor else { return value.index.to_string() };
+        Bookmark { next: value.index.next(), last: Bookmark::digest(value.id), ..first }.to_string()
     }
 
     /// Appends as much of the unwritten rest of `json` as fits. Returns whether all of it is now
@@ -277,18 +373,21 @@ impl Text {
         self.next_value_bytes_written == json.len()
     }
 
-    /// Appends the text that precedes `value`: a comma in an array, or else its index and field
-    /// name.
-    fn write_value_prefix(&self, value: &ValueAt, piece: &mut Vec<u8>) {
-        let index = value.index;
-        let before = match self.value_format {
-            ValueFormat::Item { first } if first == index => return,
-            ValueFormat::Item { .. } => return piece.push(b','),
+    /// Appends the text that precedes `value`: a comma in an array, or else its index, its `key`
+    /// field and the name of its own field.
+    fn write_value_prefix(&mut self, value: &ValueAt, key: Option<String>, piece: &mut Vec<u8>) {
+        let start = match self.value_format {
+            ValueFormat::Item { is_first } | ValueFormat::Name { is_first } => {
+                self.value_format = ValueFormat::Item { is_first: false };
+                return piece.extend((!is_first).then_some(b','));
+            }
             // The opening brace was already written, as the prefix of the whole response.
-            ValueFormat::Object => format!("\"index\":{index},\"value\":"),
-            ValueFormat::Event => format!("id: {index}\ndata: {{\"index\":{index},\"value\":"),
+            ValueFormat::Object => String::new(),
+            ValueFormat::Event => format!("id: {}\ndata: {{", self.id_of(value)),
         };
-        piece.extend_from_slice(before.as_bytes());
+        let index = value.index;
+        let key = key.map(|key| key + ",").unwrap_or_default();
+        piece.extend_from_slice(format!("{start}\"index\":{index},{key}\"value\":").as_bytes());
     }
 
     /// Appends the metadata that follows `value`. An element of an array has none.
@@ -332,13 +431,19 @@ mod tests {
     use super::*;
     use crate::learner::ValueSource;
 
-    /// Values of many lengths, also over several lines.
+    /// Values of many lengths, also over several lines. Those at 6 and 8 have a name.
     fn values() -> Vec<ValueAt> {
         let texts =
             ["0".to_owned(), format!("\"{}\"", "ü".repeat(3000)), "[1,\n2,\r\n3]".to_owned()];
-        let entries = (1..=9_u64).zip(texts.into_iter().cycle());
-        let entries = entries.map(|(number, text)| entry_of(number, Bytes::from(text)));
-        entries.flat_map(|entry| StoredEntry::from(&entry).values()).collect()
+        let entries = (1..=9_u64).zip(texts.into_iter().cycle()).map(|(number, text)| {
+            let stored = match number {
+                6 => Named::join(b"a\"", text.as_bytes()).unwrap(),
+                8 => Named::join(b"\xff", text.as_bytes()).unwrap(),
+                _ => Bytes::from(text),
+            };
+            StoredEntry::from(&entry_of(number, stored))
+        });
+        entries.flat_map(|entry| entry.stored_in(Index::ZERO, Index::new(10))).collect()
     }
 
     fn plan(from: u64, until: u64) -> Plan {
@@ -353,7 +458,7 @@ mod tests {
         let mut all = Vec::new();
         while !text.is_whole() {
             let mut piece = Vec::new();
-            text.write(values(), &mut piece, bytes_max);
+            text.write(&values(), &mut piece, bytes_max);
             assert!(!piece.is_empty() && piece.len() <= bytes_max + VALUE_OVERHEAD_BYTES);
             all.extend(piece);
         }
@@ -379,6 +484,21 @@ mod tests {
         let tail = "\"first_index\":3,\"next_index\":5,\"delivered_index\":9";
         let page = page.strip_suffix(&format!(",{tail},\"consistency\":\"stale\"}}\n")).unwrap();
         assert_eq!(page, "{\"ok\":true,\"values\":[[1,\n2,\r\n3],0]");
+    }
+
+    #[test]
+    fn a_page_lists_the_names_of_its_values_and_can_leave_those_values_out() {
+        let read = |omits_named| -> serde_json::Value {
+            let page = Text::page(&plan(6, 10)).omitting_named(omits_named);
+            serde_json::from_str(&joined(page, 1000)).unwrap()
+        };
+        let keys = serde_json::json!([
+            { "index": 6, "key": "a\"" }, { "index": 8, "key_base64": "/w==" },
+        ]);
+        let [all, unnamed] = [false, true].map(read);
+        assert_eq!((&all["keys"], all["values"].as_array().unwrap().len()), (&keys, 4));
+        assert_eq!(unnamed["values"], serde_json::json!([0, [1, 2, 3]]));
+        assert_eq!((&unnamed["keys"], &unnamed["next_index"]), (&keys, &10.into()));
     }
 
     #[test]

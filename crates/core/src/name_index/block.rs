@@ -1,0 +1,120 @@
+//! The blocks of a run. A block has a fixed size, and can be read and checked without any other.
+//!
+//! A block begins with its CRC-32C and the length of its postings, both little-endian. A *posting*
+//! is a name and the position of an event in the run's range. It is stored as the number of bytes
+//! that the name shares with the previous name, the length of the rest, that rest, and the position.
+//! The numbers are varints.
+
+use std::io;
+
+use prost::encoding::{decode_varint, encode_varint};
+
+use crate::types::planted::{Bug, planted};
+
+/// The size of a block. It is one page, and holds at least three of the longest names.
+pub(super) const BLOCK_BYTES: u16 = 4096;
+
+const CHECKSUM_BYTES: usize = 4;
+const HEADER_BYTES: usize = CHECKSUM_BYTES + 2;
+
+/// An upper bound on the bytes of the three numbers in a posting.
+const POSTING_OVERHEAD_BYTES_MAX: usize = 2 + 2 + 10;
+
+/// Collects the postings of one block.
+#[derive(Debug, Default)]
+pub(super) struct BlockBuilder {
+    postings: Vec<u8>,
+    previous_name: Vec<u8>,
+}
+
+/// Reads the postings of one block in order.
+#[derive(Debug, Default)]
+pub(super) struct BlockReader {
+    postings: Vec<u8>,
+    /// Where the next posting begins in `postings`.
+    offset: usize,
+    /// The name of the current posting.
+    pub(super) name: Vec<u8>,
+    /// The position of the current posting in the run's range.
+    pub(super) position: u64,
+}
+
+impl BlockBuilder {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.postings.is_empty()
+    }
+
+    /// Returns whether a posting of `name` certainly fits into the block.
+    pub(super) fn has_space_for(&self, name: &[u8]) -> bool {
+        HEADER_BYTES + self.postings.len() + name.len() + POSTING_OVERHEAD_BYTES_MAX
+            <= BLOCK_BYTES.into()
+    }
+
+    pub(super) fn push(&mut self, name: &[u8], position: u64) {
+        let shared = self.previous_name.iter().zip(name).take_while(|(a, b)| a == b).count();
+        let (_, rest) = name.split_at(shared);
+        for length in [shared, rest.len()] {
+            encode_varint(length.try_into().expect("a name is short"), &mut self.postings);
+        }
+        self.postings.extend_from_slice(rest);
+        encode_varint(position, &mut self.postings);
+        self.previous_name.truncate(shared);
+        self.previous_name.extend_from_slice(rest);
+    }
+
+    /// Returns the finished block, and empties the builder. `seed` identifies the place of the
+    /// block, so that the checksum fails anywhere else.
+    pub(super) fn finish(&mut self, seed: u32) -> Vec<u8> {
+        let length = u16::try_from(self.postings.len()).expect("the postings fit into a block");
+        let mut content = [&length.to_le_bytes()[..], &self.postings].concat();
+        content.resize(usize::from(BLOCK_BYTES) - CHECKSUM_BYTES, 0);
+        self.postings.clear();
+        self.previous_name.clear();
+        [&crc32c::crc32c_append(seed, &content).to_le_bytes()[..], &content].concat()
+    }
+}
+
+impl BlockReader {
+    /// Checks `block`, and moves before its first posting.
+    pub(super) fn load(&mut self, block: &[u8], seed: u32) -> io::Result<()> {
+        let (checksum, content) = block.split_first_chunk().ok_or_else(damaged)?;
+        if u32::from_le_bytes(*checksum) != crc32c::crc32c_append(seed, content)
+            && !planted(Bug::TrustNameBlock)
+        {
+            return Err(damaged());
+        }
+        let (length, rest) = content.split_first_chunk().ok_or_else(damaged)?;
+        let postings = rest.get(..u16::from_le_bytes(*length).into()).ok_or_else(damaged)?;
+        postings.clone_into(&mut self.postings);
+        self.offset = 0;
+        Ok(())
+    }
+
+    /// Moves to the next posting. Returns `false` at the end of the block.
+    pub(super) fn advance(&mut self) -> io::Result<bool> {
+        let mut input = self.postings.get(self.offset..).unwrap_or_default();
+        if input.is_empty() {
+            return Ok(false);
+        }
+        let shared = read_length(&mut input)?;
+        let rest_length = read_length(&mut input)?;
+        let rest = input.split_off(..rest_length).ok_or_else(damaged)?;
+        self.name.truncate(shared);
+        self.name.extend_from_slice(rest);
+        self.position = read_number(&mut input)?;
+        self.offset = self.postings.len() - input.len();
+        Ok(true)
+    }
+}
+
+pub(super) fn read_number(input: &mut &[u8]) -> io::Result<u64> {
+    decode_varint(input).map_err(|_| damaged())
+}
+
+fn read_length(input: &mut &[u8]) -> io::Result<usize> {
+    read_number(input)?.try_into().map_err(|_| damaged())
+}
+
+pub(super) fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "it is damaged, or belongs to another list")
+}

@@ -1,0 +1,151 @@
+//! Where readers of the list resume, and what they are told after retention or a restore.
+
+use std::path::Path;
+
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::events::{append, page};
+use crate::Cluster;
+use crate::backups::backup_files::{done, paxosd};
+use crate::keys::commands::{command, start, start_with};
+use crate::support::segment::with_segments_of;
+
+/// The streams of the list, each with the start of its query.
+const STREAMS: [&str; 2] = ["/watch?", "/events?stream=true&"];
+
+#[test]
+fn both_streams_pass_the_gap_of_a_restore_and_refuse_a_position_inside_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    back_up_one_event(&backup);
+    let new = restore(&backup, &["--skip-to", "5000"]);
+    append(&new, &["new"]);
+
+    for route in STREAMS {
+        let path = format!("{route}from=1");
+        let mut whole = new.client(1).stream(&path, None);
+        assert_eq!([whole.next_event().0, whole.next_event().0], [1, 5000], "{route}");
+        assert_eq!(new.client(1).stream(&path, Some(1)).next_event().0, 5000, "{route}");
+        assert_eq!(refusal(&new, &path, "2")["resume_index"], 5000, "{route}");
+        let beyond = refusal(&new, &path, "5001");
+        assert_eq!((&beyond["status"], &beyond["replaced"]), (&json!(410), &json!(true)));
+    }
+    assert_eq!(new.client(1).get("/watch?from=2").unwrap().status, 410);
+    let mut waiting = new.client(1).stream("/watch?from=5002", None);
+    append(&new, &["skipped", "awaited"]);
+    assert_eq!(waiting.next_event().1["value"], "awaited");
+}
+
+#[test]
+fn a_cursor_of_a_stream_notices_a_loss_without_a_gap_and_is_told_where_to_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    let old = back_up_one_event(&backup);
+    append(&old, &["lost"]);
+    let texts = STREAMS
+        .map(|route| text_until_caught_up(&old, &format!("{route}from=1&cursors=true"), None));
+    drop(old);
+
+    for (options, resume_index) in [(&[][..], 1), (&["--skip-to", "5000"], 5000)] {
+        let new = restore(&backup, options);
+        append(&new, &["new", "newer"]);
+        for (route, text) in STREAMS.iter().zip(&texts) {
+            let ids: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
+            let [_, kept, lost] = ids[..] else { panic!("{text}") };
+            let path = format!("{route}cursors=true");
+            let resumed = text_until_caught_up(&new, &path, Some(kept));
+            assert!(resumed.contains("\"new\"") && !resumed.contains("kept"), "{resumed}");
+            let refused = refusal(&new, &path, lost);
+            assert_eq!(
+                (&refused["replaced"], &refused["resume_index"]),
+                (&json!(true), &json!(resume_index))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_resumed_stream_repeats_its_position_and_says_when_it_has_caught_up() {
+    let cluster = start();
+    append(&cluster, &["a", "b"]);
+    for route in STREAMS {
+        let text = text_until_caught_up(&cluster, route, Some("2"));
+        assert_eq!(text, ": resumed\nid: 2\n\nevent: caught-up\ndata: {\"next_index\":3}\n\n");
+    }
+    let newest = text_until_caught_up(&cluster, "/events?last=1", None);
+    assert!(newest.starts_with("id: 1\n\nid: 2\ndata: "), "{newest}");
+}
+
+#[test]
+fn a_replay_says_that_its_beginning_is_deleted_or_fails() {
+    let cluster = start_with_deleted_event();
+    append(&cluster, &["cart"]);
+
+    assert!(page(&cluster, "key=cart")["oldest_index"].as_u64() > Some(1));
+    for query in
+        ["key=cart", "key=cart&last=2", "key=cart&since=2020-01-01T00:00:00Z", "key=x&reverse=true"]
+    {
+        let refused = page(&cluster, &format!("{query}&complete=true"));
+        assert!(
+            refused["status"] == 410 && refused["resume_index"].as_u64() > Some(1),
+            "{refused}"
+        );
+    }
+    assert_eq!(page(&cluster, "key=cart&last=1&complete=true")["events"][0]["key"], "cart");
+    for options in ["", " --reverse"] {
+        let warned = command(&cluster, &format!("events cart{options}")).output().unwrap();
+        assert!(warned.status.success() && warned.stdout.ends_with(b"\"cart\"\n"), "{warned:?}");
+        assert!(String::from_utf8_lossy(&warned.stderr).contains("may be missing"), "{warned:?}");
+        assert!(
+            !command(&cluster, &format!("events cart --complete{options}"))
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+    }
+}
+
+/// Starts a cluster in which retention has deleted the first value, an event with the name `cart`.
+pub(crate) fn start_with_deleted_event() -> Cluster {
+    let cluster = start_with(|config| {
+        with_segments_of(config, 256 << 10);
+        config.learner.retain_values = 100;
+    });
+    append(&cluster, &["cart"]);
+    assert_eq!(page(&cluster, "key=cart&complete=true")["oldest_index"], 1);
+    let filler = json!({ "values": vec!["x".repeat(1000); 100] });
+    cluster.poll("the first event is deleted", || {
+        cluster.client(1).post("/send", &filler).unwrap();
+        (cluster.number("learner1", "oldest_index")? > 1).then_some(())
+    });
+    cluster
+}
+
+fn back_up_one_event(backup: &Path) -> Cluster {
+    let cluster = start();
+    append(&cluster, &["kept"]);
+    done(&paxosd(&cluster, "backup", backup, &[]));
+    cluster
+}
+
+fn restore(backup: &Path, options: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+    done(&paxosd(&cluster, "restore", backup, &[&["--name", "learner1"], options].concat()));
+    cluster.start_all();
+    cluster
+}
+
+/// Returns the error for a stream that resumes after `last_event_id`.
+fn refusal(cluster: &Cluster, path: &str, last_event_id: &str) -> Value {
+    cluster.client(1).call(Method::GET, path, &[("last-event-id", last_event_id)], "").unwrap().json
+}
+
+/// Returns the text of the stream at `path`, through its event `caught-up`.
+fn text_until_caught_up(cluster: &Cluster, path: &str, last_event_id: Option<&str>) -> String {
+    let mut headers = vec![("accept", "text/event-stream, application/json;q=0.5")];
+    headers.extend(last_event_id.map(|id| ("last-event-id", id)));
+    let mut stream = cluster.client(1).stream_with(&format!("{path}&caught_up=true"), &headers);
+    stream.text_until(|text| text.contains("event: caught-up") && text.ends_with("\n\n"))
+}
