@@ -18,6 +18,8 @@ use testkit::documents::source_folders;
 #[test]
 fn every_command_can_be_typed_as_shown() {
     check(100, commands, |_, command| {
+        // A usage line has placeholders.
+        (!command.contains("[OPTIONS]")).then_some(())?;
         let error = Cli::definition().try_get_matches_from(words(command)).err()?;
         let is_fine = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
         (!is_fine && words(command).get(1).is_none_or(|it| it != "help"))

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
 use paxosd_config::Encoding;
+use serde_json::value::RawValue;
 
 use crate::output::exit::{Exit, Failure};
 
@@ -133,4 +134,27 @@ pub(crate) fn read_stdin_bytes() -> Result<Bytes, Failure> {
         return Err(Failure::new(Exit::Refused, message).hint("store smaller values"));
     }
     Ok(bytes.into())
+}
+
+/// Returns `text` as a JSON value: parsed if `is_json`, and otherwise as a JSON string.
+pub(crate) fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
+    if is_json {
+        return RawValue::from_string(text).map_err(|error| {
+            Failure::new(Exit::Usage, format!("the value is not JSON: {error}"))
+                .hint("leave out --json to write it as a string")
+        });
+    }
+    serde_json::value::to_raw_value(&text)
+        .map_err(|error| Failure::new(Exit::Error, format!("cannot encode the value: {error}")))
+}
+
+/// Reads standard input as text.
+pub(crate) fn read_stdin_text() -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    io::stdin()
+        .lock()
+        .take(INPUT_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| Failure::io("read standard input", &error))?;
+    as_text("standard input", bytes)
 }

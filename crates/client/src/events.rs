@@ -15,9 +15,9 @@ use crate::{Client, Error, ErrorKind, EventsPage, Op, Response, Result, Txn, Txn
 const UNIX_TIME_MAX: Duration = Duration::from_secs(253_402_300_799);
 
 impl Client {
-    /// Appends `value` to the list as an event with this `name`, and returns its index. The event is
-    /// stored at most once, even if the client retries the call on other nodes. The caller needs the
-    /// permission to write the key `name`.
+    /// Appends `value` to the list as an event with this `name`, and returns its index. The event
+    /// is stored at most once, even if the client retries the call on other nodes. The caller needs
+    /// the permission to write the key `name`.
     pub async fn append_event(
         &self,
         name: impl AsRef<[u8]>,

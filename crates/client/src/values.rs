@@ -136,8 +136,8 @@ impl Values {
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
-    /// Leaves out the values that have a name, which are [events](Client::events). Those values still
-    /// count towards a [`limit`](Self::limit). This needs nodes of 0.5.0 or later.
+    /// Leaves out the values that have a name, which are [events](Client::events). Those values
+    /// still count towards a [`limit`](Self::limit). This needs nodes of 0.5.0 or later.
     pub fn unnamed(self) -> Self {
         Self { omits_named: true, ..self }
     }

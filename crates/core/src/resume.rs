@@ -1,7 +1,8 @@
 //! Decides where a reader of the list begins or resumes, for all routes that take a position.
 //!
-//! Retention deletes the oldest values. A restore from a backup loses the newest ones, and may leave
-//! a gap in the indices. A reader must go on if neither affects it, and get an error otherwise.
+//! Retention deletes the oldest values. A restore from a backup loses the newest ones, and may
+//! leave a gap in the indices. A reader must go on if neither affects it, and get an error
+//! otherwise.
 
 use crate::paxos::state_machine::Gaps;
 use crate::reads::Bookmark;
@@ -124,7 +125,13 @@ impl ListState {
             return Err(Refusal::Missing(next));
         }
         self.verify(position, digest)?;
-        let has_read_before = matches!(position.start, Start::After(_) | Start::Cursor(_));
+        let has_read_before = match position.start {
+            Start::After(_) => true,
+            // A cursor without a digest can come from a reader that still waits for its first
+            // index.
+            Start::Cursor(cursor) => cursor.last != 0,
+            Start::Oldest | Start::End | Start::From(_) | Start::Exactly(_) => false,
+        };
         if has_read_before && is_end_confirmed && next > self.end && !planted(Bug::AwaitLostIndex) {
             return Err(Refusal::Replaced);
         }

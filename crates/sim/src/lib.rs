@@ -29,7 +29,8 @@
 //! - [`story`]: shows a run as a page.
 //! - [`museum`]: planted bugs, and how many seeds it takes to notice each.
 //! - [`model`]: a model checker: the same code in every state within small bounds.
-//! - [`events`]: a separate model of the list, which tests the index of names and how readers resume.
+//! - [`events`]: a separate model of the list, which tests the index of names and how readers
+//!   resume.
 //! - [`rollout`]: a separate model of Kubernetes, which tests the planner of rollouts.
 //! - [`takeover`]: a separate model of etcd, which tests the takeover. [`seeded`] runs both models.
 //! - [`straggler`]: one slow machine, and the times of calls at the others.

@@ -1,7 +1,7 @@
 //! The folder `names` in a learner's directory, which holds the runs of the index of event names.
 //!
-//! The files are never synced. A crash can damage them, but each block has a checksum, and a damaged
-//! run is built again from the log.
+//! The files are never synced. A crash can damage them, but each block has a checksum, and a
+//! damaged run is built again from the log.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};

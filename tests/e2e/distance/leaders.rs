@@ -76,6 +76,24 @@ fn a_slow_leader_stays_until_the_automatic_handover_is_turned_on() {
     wait_for_a_handover(&regions, leader, [first_follower, second_follower]);
 }
 
+#[test]
+#[ignore = "needs some minutes, root and /dev/net/tun"]
+fn a_leader_stays_if_all_links_are_full() {
+    let regions = Regions::machines(|network| {
+        network.connect(
+            &MACHINES,
+            &MACHINES,
+            Link { megabits_per_second: Some(10), ..Link::default() },
+        );
+    });
+    let leader = regions.parts().leader;
+
+    // The follower whose vote is not needed falls behind, and so looks far away.
+    regions.put_without_pause(leader, &"eHh4".repeat(17_000), 5 * TIME_FOR_A_HANDOVER);
+
+    assert_eq!(regions.metric(leader, "/proposer", "automatic_handovers_total"), Some(0));
+}
+
 fn connect_equally(network: &Network) {
     network.connect(&MACHINES, &MACHINES, Link::with_round_trip_ms(20));
 }

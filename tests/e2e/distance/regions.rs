@@ -187,6 +187,22 @@ impl Regions {
         result
     }
 
+    /// Lets eight callers put `base64` at `machine` for `duration`, each again as soon as it can.
+    pub(super) fn put_without_pause(&self, machine: u8, base64: &str, duration: Duration) {
+        let end = Instant::now() + duration;
+        let put = json!({ "key": "YQ==", "value": base64 });
+        thread::scope(|threads| {
+            for caller in std::iter::repeat_n(self.caller(machine), 8) {
+                let put = &put;
+                threads.spawn(move || {
+                    while Instant::now() < end {
+                        drop(caller.post("/v3/kv/put", put));
+                    }
+                });
+            }
+        });
+    }
+
     /// Gives the nodes time to measure their distances, with puts at `machine`.
     pub(super) fn let_nodes_measure(&self, machine: u8) {
         self.beside_puts(machine, || sleep(MEASURING_TIME));

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -18,6 +19,9 @@ const BATCH_EVENTS: u64 = 4000;
 
 /// Enough batches for two files of the index.
 const BATCHES: u64 = 10;
+
+/// A learner can take ten seconds to index the last few values, and the tests wait for that often.
+const EXTRA_TIME: Duration = Duration::from_secs(120);
 
 /// One name, a rare prefix, a busy prefix, and a prefix without events.
 const SELECTIONS: [(&str, &str); 4] =
@@ -43,6 +47,7 @@ fn the_events_of_one_name_come_in_one_page() {
 #[test]
 fn a_read_equals_a_scan_after_a_crash_and_after_damage_to_the_index() {
     let mut cluster = start();
+    cluster.deadline += EXTRA_TIME;
     fill(&cluster, 0..BATCHES);
     assert_reads_equal_scan(&cluster, "learner1");
 
@@ -76,6 +81,7 @@ fn a_read_equals_a_scan_after_a_repair_and_after_retention() {
         config.limits.request_values = BATCH_EVENTS.try_into().unwrap();
         config.learner.retain_values = BATCHES * BATCH_EVENTS;
     });
+    cluster.deadline += EXTRA_TIME;
     cluster.wait_for_format();
     fill(&cluster, 0..BATCHES);
     wait_until_indexed(&cluster, "learner2");
@@ -119,6 +125,7 @@ fn the_index_of_another_history_is_not_used() {
 
     let mut new = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
     done(&paxosd(&new, "restore", &backup, &["--name", "learner1"]));
+    new.deadline += EXTRA_TIME;
     new.start_all();
     fill(&new, BATCHES..2 * BATCHES);
     wait_until_indexed(&new, "learner1");
@@ -138,8 +145,8 @@ fn a_list_of_the_last_release_is_indexed_in_the_background() {
     cluster.start_all();
     cluster.wait_for_format();
     fill(&cluster, 0..BATCHES);
-    for option in ["stream=true&cursors=true", "complete=true"] {
-        assert_eq!(page(&cluster, option)["status"], 503, "the old learner would ignore {option}");
+    for option in ["stream=true&cursors=true", "complete=true", "last=1"] {
+        assert_eq!(page(&cluster, option)["status"], 503, "the old learner does not know {option}");
     }
     assert_eq!(cluster.client(1).get("/read?filter=unnamed").unwrap().status, 400);
 
@@ -200,8 +207,8 @@ fn reads_equal_scan(cluster: &Cluster, learner: &str) -> Option<()> {
     Some(())
 }
 
-/// Waits until the index of `learner` covers its whole list, so that a name without events is read in
-/// one page, and the metrics agree.
+/// Waits until the index of `learner` covers its whole list, so that a name without events is read
+/// in one page, and the metrics agree.
 fn wait_until_indexed(cluster: &Cluster, learner: &str) {
     let caller = cluster.node_caller(learner);
     cluster.poll("the index is complete", || {

@@ -1,6 +1,8 @@
 //! Where readers of the list resume, and what they are told after retention or a restore.
 
 use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -32,6 +34,7 @@ fn both_streams_pass_the_gap_of_a_restore_and_refuse_a_position_inside_it() {
         assert_eq!((&beyond["status"], &beyond["replaced"]), (&json!(410), &json!(true)));
     }
     assert_eq!(new.client(1).get("/watch?from=2").unwrap().status, 410);
+    assert!(!command(&new, "events --reverse --from 100").output().unwrap().status.success());
     let mut waiting = new.client(1).stream("/watch?from=5002", None);
     append(&new, &["skipped", "awaited"]);
     assert_eq!(waiting.next_event().1["value"], "awaited");
@@ -78,9 +81,27 @@ fn a_resumed_stream_repeats_its_position_and_says_when_it_has_caught_up() {
 }
 
 #[test]
+fn a_reader_of_pages_waits_for_an_index_beyond_the_end() {
+    let cluster = start();
+    let cursor = page(&cluster, "from=3")["cursor"].take();
+    let next_page = || page(&cluster, &format!("cursor={}", cursor.as_str().unwrap()));
+    assert_eq!(next_page()["events"], json!([]));
+    append(&cluster, &["a", "b", "awaited"]);
+    assert_eq!(next_page()["events"][0]["key"], "awaited");
+}
+
+#[test]
 fn a_replay_says_that_its_beginning_is_deleted_or_fails() {
     let cluster = start_with_deleted_event();
+    // The index skips values without a name, but that says nothing about the deleted events.
+    cluster.poll("the values are indexed", || {
+        let metrics = cluster.node_caller("learner1").text("/metrics").ok()?;
+        metrics.contains("\npaxosd_unindexed_values 0\n").then_some(())
+    });
+    sleep(Duration::from_millis(5));
     append(&cluster, &["cart"]);
+    let time = page(&cluster, "key=cart")["events"][0]["time"].as_str().unwrap().to_owned();
+    assert_eq!(page(&cluster, &format!("since={time}&complete=true"))["events"][0]["key"], "cart");
 
     assert!(page(&cluster, "key=cart")["oldest_index"].as_u64() > Some(1));
     for query in

@@ -193,8 +193,8 @@ impl AdminService {
         Some(state.with("recent_responses", &recent))
     }
 
-    /// Returns the learner's newest values in their stored form, or `None` if the learner has a fault
-    /// or is too slow.
+    /// Returns the learner's newest values in their stored form, or `None` if the learner has a
+    /// fault or is too slow.
     async fn newest_values(&self) -> Option<Vec<ValueAt>> {
         let learner =
             self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;

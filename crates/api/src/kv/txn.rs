@@ -70,8 +70,8 @@ impl KvService {
 
 /// Refuses a transaction with a condition or a `get`, if `caller` may only write.
 fn check_may_read(caller: &Admission, txn: &Txn, extras: &Extras) -> Result<(), Problem> {
-    // This node's copy of a user's permissions may be outdated. A user is checked later, against the
-    // keys of the transaction.
+    // This node's copy of a user's permissions may be outdated. A user is checked later, against
+    // the keys of the transaction.
     let is_checked_later = caller.user_pass.is_some();
     if caller.may_read || is_checked_later || !txn.reads() && extras.last_index.is_none() {
         return Ok(());

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hyper::header::HeaderName;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::reads::Bookmark;
 use paxosd_core::resume::{ListState, Position, Refusal, Start};
@@ -35,7 +35,8 @@ pub(super) struct Resumed {
 }
 
 /// Returns the position that `request` names, or `None` if it names none. `Last-Event-ID` takes
-/// precedence over `?from=`, and that over `?cursor=`. `from` says what `?from=` means on this route.
+/// precedence over `?from=`, and that over `?cursor=`. `from` says what `?from=` means on this
+/// route.
 pub(super) fn parse_position<B>(
     request: &Request<B>,
     from: fn(Index) -> Start,
@@ -74,14 +75,17 @@ pub(super) fn with_list_headers(list: &ListState, mut response: Response<Body>) 
     response
 }
 
-/// Refuses the successful `response` of a learner that runs 0.4.0 or earlier. Call this if the request
-/// has an option that such a learner would silently ignore.
+/// Replaces the `response` of a learner that runs 0.4.0 or earlier by a temporary error. Call this
+/// if the request has an option that such a learner ignores or refuses. The client node has already
+/// checked the options, so a newer learner would not refuse them.
 pub(super) fn refuse_older_learner(response: &Response<Body>) -> Result<(), Problem> {
-    if !response.status().is_success() || response.headers().contains_key(OLDEST_INDEX_HEADER) {
+    let has_ignored =
+        response.status().is_success() && !response.headers().contains_key(OLDEST_INDEX_HEADER);
+    if !has_ignored && response.status() != StatusCode::BAD_REQUEST {
         return Ok(());
     }
     Err(Problem::unavailable("The learner does not know an option yet", RETRY)
-        .detail("`cursors`, `caught_up` and `complete` need learners of 0.5.0 or later")
+        .detail("an option of this read needs learners of 0.5.0 or later")
         .hint("finish the upgrade of the learners"))
 }
 
@@ -158,7 +162,7 @@ impl ValuesService {
         timeout: Duration,
     ) -> Result<u64, CallError> {
         let Some(index) = list.value_before(next) else { return Ok(0) };
-        self.learner.digest_at(index, timeout).await
+        Ok(Bookmark::digest(self.learner.details_at(index, timeout).await?.id))
     }
 
     fn refusal_error(&self, refusal: Refusal, list: &ListState, position: &Position) -> Problem {

@@ -112,8 +112,8 @@ pub(crate) fn parse_read_query(
     Ok((reading, timeout_of(config, query)?))
 }
 
-/// Returns whether the caller wants only the values that have no name. Learners that do not know this
-/// option refuse it, because `filter` is one of the names that they check.
+/// Returns whether the caller wants only the values that have no name. Learners that do not know
+/// this option refuse it, because `filter` is one of the names that they check.
 pub(super) fn omits_named(query: Query<'_>) -> Result<bool, Problem> {
     match query.get("filter") {
         None => Ok(false),

@@ -70,7 +70,8 @@ impl ListService {
         {
             return Ok(with_served_by_header(name, response));
         }
-        self.forward_stream(&params.forwarding_path(), params.options.is_any_set(), timeout).await
+        let has_new_option = params.options.is_any_set() || params.omits_named;
+        self.forward_stream(&params.forwarding_path(), has_new_option, timeout).await
     }
 
     /// Returns the name of the learner in this process and a service that reads from it, if there
@@ -81,8 +82,8 @@ impl ListService {
         Some((self.settings.name_of(id.node()), service))
     }
 
-    /// Opens the event stream at `path` on a learner, and forwards it to the caller. `has_new_option`
-    /// says whether `path` has an option that older learners would ignore.
+    /// Opens the event stream at `path` on a learner, and forwards it to the caller.
+    /// `has_new_option` says whether `path` has an option that older learners would ignore.
     pub(super) async fn forward_stream(
         &self,
         path: &str,

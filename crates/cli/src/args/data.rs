@@ -199,7 +199,10 @@ pub struct EventsArgs {
 /// The options of `paxosd events append`. It is no subcommand, because `paxosd events append` alone
 /// reads the prefix `append`.
 #[derive(Debug, Args)]
-#[group(conflicts_with_all = ["exact", "from", "since", "last", "reverse", "complete", "follow", "stale"])]
+#[group(
+    conflicts_with_all = ["exact", "from", "since", "last", "reverse", "complete", "follow",
+        "stale"]
+)]
 pub(crate) struct AppendEventArgs {
     /// After `append`: the name of the new event.
     #[arg(requires = "value")]

@@ -46,8 +46,8 @@ pub struct ValuesPage {
     /// The id of the request that appended the page's last value, for
     /// [`Values::after_request`](crate::Values::after_request).
     pub last_request_id: Option<String>,
-    /// The names of the values that have one, in order. A caller that is limited to a prefix of keys
-    /// can append only such values. Nodes before 0.5.0 send no names.
+    /// The names of the values that have one, in order. A caller that is limited to a prefix of
+    /// keys can append only such values. Nodes before 0.5.0 send no names.
     #[serde(default)]
     pub keys: Vec<ValueName>,
     /// The index after the page, if the node has sent it.

@@ -2,8 +2,8 @@
 //!
 //! A block begins with its CRC-32C and the length of its postings, both little-endian. A *posting*
 //! is a name and the position of an event in the run's range. It is stored as the number of bytes
-//! that the name shares with the previous name, the length of the rest, that rest, and the position.
-//! The numbers are varints.
+//! that the name shares with the previous name, the length of the rest, that rest, and the
+//! position. The numbers are varints.
 
 use std::io;
 

@@ -153,8 +153,8 @@ impl Catalog {
         replaced
     }
 
-    /// Removes `run`, because its values are deleted or its file is unusable. Returns `false` if the
-    /// catalog no longer has that run.
+    /// Removes `run`, because its values are deleted or its file is unusable. Returns `false` if
+    /// the catalog no longer has that run.
     pub fn remove(&mut self, run: &Arc<Run>) -> bool {
         let start = run.range().start;
         let is_current = self.runs.get(&start).is_some_and(|known| Arc::ptr_eq(known, run));

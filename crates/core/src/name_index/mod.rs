@@ -24,8 +24,9 @@ pub use self::recent::Recent;
 pub use self::run::{Run, RunFile};
 pub use self::search::{Candidates, Direction, Lookup, Search};
 
-/// The newest time of the events in a span of indices. The spans of a part follow each other without
-/// a gap. Times can fall from one event to the next, so only this maximum lets a reader skip a span.
+/// The newest time of the events in a span of indices. The spans of a part follow each other
+/// without a gap. Times can fall from one event to the next, so only this maximum lets a reader
+/// skip a span.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct TimeSpan {
     /// The index after the span.

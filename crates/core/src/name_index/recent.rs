@@ -55,8 +55,8 @@ impl Recent {
         writer.finish()
     }
 
-    /// Extends the range by one value of `bytes` bytes. If the value is an event, `name` and `at_ms`
-    /// are its name and its time.
+    /// Extends the range by one value of `bytes` bytes. If the value is an event, `name` and
+    /// `at_ms` are its name and its time.
     pub(super) fn push(&mut self, name: Option<&[u8]>, at_ms: u64, bytes: usize, limits: &Limits) {
         let index = self.range.end;
         self.range.end = index.next();

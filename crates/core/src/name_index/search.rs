@@ -32,8 +32,8 @@ pub struct Search {
     pub limit: usize,
 }
 
-/// What the index knows about the values between a reader and a `boundary`. A boundary lies directly
-/// before the value with its index.
+/// What the index knows about the values between a reader and a `boundary`. A boundary lies
+/// directly before the value with its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Candidates {
     /// The reader may skip all values up to the boundary, except those at `indices`.

@@ -755,7 +755,8 @@ bugs! {
     CountHungDiskAsNear,
     /// A former leader that is refused runs phase 1 without asking whether there is a leader.
     PrepareWithoutPreVote,
-    /// The leader repeats phase 1 for a learner that returns, although another learner has the slot.
+    /// The leader repeats phase 1 for a learner that returns, although another learner has the
+    /// slot.
     ElectForLateLearner,
     /// The leader delays its requests to a nearby acceptor, while a distant acceptor gets each
     /// write at once.

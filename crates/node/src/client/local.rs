@@ -156,11 +156,11 @@ impl LocalLearner {
         self.serving()?.list_state(&self.shared).ok_or(CallError::NotCaughtUp)
     }
 
-    /// Returns the digest of the write that has appended the value at `index`, for a cursor.
+    /// Returns the value at `index`, which must be delivered, with an empty text.
     #[doc(hidden)]
-    pub async fn digest_at(&self, index: Index, timeout: Duration) -> Result<u64, CallError> {
-        let digest = self.with_timeout(timeout, self.serving()?.digest_at(index)).await?;
-        digest.map_err(error_for_missing_values)
+    pub async fn details_at(&self, index: Index, timeout: Duration) -> Result<ValueAt, CallError> {
+        let details = self.with_timeout(timeout, self.serving()?.details_at(index)).await?;
+        details.map_err(error_for_missing_values)
     }
 
     /// Returns an index from `from` on, such that all events between the two are older than
@@ -170,8 +170,8 @@ impl LocalLearner {
         self.serving()?.skip_older(from, since_ms).await.ok_or(CallError::Stopping)
     }
 
-    /// Returns the newest selected events in `range`, whose values must be delivered. The result may
-    /// be empty, but it passes at least one value.
+    /// Returns the newest selected events in `range`, whose values must be delivered. The result
+    /// may be empty, but it passes at least one value.
     #[doc(hidden)]
     pub async fn earlier_events(
         &self,

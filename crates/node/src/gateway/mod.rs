@@ -142,8 +142,8 @@ pub struct Response {
     pub request: CommandId,
 }
 
-/// Returns the newest delivered values that were written through this node, oldest first. They are in
-/// their stored form, which includes their names.
+/// Returns the newest delivered values that were written through this node, oldest first. They are
+/// in their stored form, which includes their names.
 #[doc(hidden)]
 #[must_use]
 pub fn responses_with_names(shared: &Shared) -> Vec<Response> {

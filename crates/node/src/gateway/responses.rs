@@ -15,8 +15,8 @@ use super::Response;
 const KEPT_VALUE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the values that a command has appended to the list of values, in their stored form,
-/// with the index of the first one. `sent` is the command's payload: either the values themselves, or one encoded
-/// key-value request.
+/// with the index of the first one. `sent` is the command's payload: either the values themselves,
+/// or one encoded key-value request.
 pub(super) fn appended_values(
     result: &WriteResult,
     sent: Vec<Bytes>,

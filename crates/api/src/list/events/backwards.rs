@@ -37,7 +37,7 @@ impl ValuesService {
         // The reader gets all events that are left before it learns that others may be deleted.
         let has_more = !is_at_start || params.must_be_complete && !events.is_empty();
         if !has_more {
-            self.check_complete(params, &list, start)?;
+            self.check_complete(params, &list).await?;
         }
         let cursor = self.cursor_at(&resumed.moved_to(position), params.timeout).await;
         let suffix = Selection::page_suffix(cursor, list.beginning(), list.end.previous());

@@ -64,9 +64,8 @@ impl ListService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let path = params.forwarding_path(Query::of(request.uri()));
-        if let Form::Stream(options) = params.form {
-            let has_new_option = options.is_any_set() || params.must_be_complete;
-            return self.forward_stream(&path, has_new_option, params.timeout).await;
+        if let Form::Stream(_) = params.form {
+            return self.forward_stream(&path, params.has_new_option(), params.timeout).await;
         }
         let is_linearizable = params.is_linearizable;
         let timeout = params.timeout + params.remaining_wait();
@@ -74,7 +73,7 @@ impl ListService {
         let retry = UseHttp { slow: self.learners.local().map(|(id, _)| id) };
         let (learner, response) =
             self.learners.forward(retry, &path, is_linearizable, timeout).await?;
-        if params.must_be_complete {
+        if params.has_new_option() {
             refuse_older_learner(&response)?;
         }
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
@@ -110,7 +109,7 @@ impl ValuesService {
             None => None,
         };
         if position.start == Start::Oldest && start_of_last.is_none() {
-            self.check_complete(params, list, start)?;
+            self.check_complete(params, list).await?;
         }
         let next = list.gaps.next_value(start_of_last.unwrap_or(start));
         Ok(resumed.moved_to(next))
@@ -129,19 +128,25 @@ impl ValuesService {
         Ok(self.learner.skip_older(from, params.selection.since_ms).await?.min(list.end))
     }
 
-    /// Fails if the read must be complete, and reaches back to deleted values. `start` is the lowest
-    /// index that it needs.
-    fn check_complete(
+    /// Fails if the read must be complete, but deleted values could have belonged to it. Call this
+    /// for a read that has no lower limit but its time.
+    async fn check_complete(
         &self,
         params: &EventsRequest,
         list: &ListState,
-        start: Index,
     ) -> Result<(), Problem> {
-        let has_deleted = list.beginning() > Index::FIRST;
-        if params.must_be_complete && has_deleted && start <= list.gaps.next_value(list.oldest) {
-            return Err(self.missing_error(list, list.gaps.next_value(Index::FIRST)));
+        if !params.must_be_complete || list.beginning() == Index::FIRST {
+            return Ok(());
         }
-        Ok(())
+        let since_ms = params.selection.since_ms;
+        let oldest = list.gaps.next_value(list.oldest);
+        if since_ms > 0 && oldest < list.end {
+            let oldest = self.learner.details_at(oldest, params.timeout).await;
+            if oldest.map_err(|error| self.read_error(error))?.at_ms < since_ms {
+                return Ok(());
+            }
+        }
+        Err(self.missing_error(list, list.gaps.next_value(Index::FIRST)))
     }
 
     /// Responds with a page or a stream that begins at `start`.

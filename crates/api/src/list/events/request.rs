@@ -92,6 +92,16 @@ impl EventsRequest {
         })
     }
 
+    /// Returns whether the request has an option that learners before 0.5.0 do not know.
+    pub(super) fn has_new_option(&self) -> bool {
+        let has_new_form = match self.form {
+            Form::Page => false,
+            Form::ReversePage => true,
+            Form::Stream(options) => options.is_any_set(),
+        };
+        has_new_form || self.must_be_complete || self.last.is_some() || self.selection.since_ms > 0
+    }
+
     /// Returns how much longer a page may wait for an event.
     pub(super) fn remaining_wait(&self) -> Duration {
         self.wait_deadline - Instant::now()

@@ -1,4 +1,5 @@
-//! `paxosd events`: prints the events in the list of values, selected by their name, or appends one.
+//! `paxosd events`: prints the events in the list of values, selected by their name, or appends
+//! one.
 
 use std::ffi::OsStr;
 use std::time::{Duration, SystemTime};
@@ -6,11 +7,10 @@ use std::time::{Duration, SystemTime};
 use paxosd_client::{Client, Error, ErrorKind, Event, Events};
 use paxosd_config::Env;
 
-use super::send::{as_json, read_stdin_text};
-use super::txn::write_failure;
 use crate::args::{EventsArgs, Format};
-use crate::connect::client::hints::read_failure;
+use crate::connect::client::hints::{read_failure, write_failure};
 use crate::connect::connect;
+use crate::input::{as_json, read_stdin_text};
 use crate::output::exit::{Exit, Failure};
 use crate::output::pages::{json_on_one_line, report_connection_change};
 use crate::output::{self, escape_for_display};
@@ -64,7 +64,9 @@ async fn print_events(client: &Client, args: &EventsArgs) -> Result<(), Failure>
         let page = match events.next_page().await {
             Ok(Some(page)) => page,
             Ok(None) => break,
-            Err(error) if may_go_on && error.kind() == ErrorKind::Gone => {
+            Err(error)
+                if may_go_on && error.kind() == ErrorKind::Gone && error.skipped().is_none() =>
+            {
                 output::print_to_stderr(
                     "the oldest values of the list are deleted, so events may be missing",
                 );

@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 
 use paxosd_client::internal::{Action, TxnBody};
-use paxosd_client::{Error, OpResult, Txn, TxnResult};
+use paxosd_client::{OpResult, Txn, TxnResult};
 use paxosd_config::Env;
 use serde_json::Value;
 
 use crate::args::TxnArgs;
-use crate::connect::client::hints::{KEY_OPTION, TIMEOUT_OPTION};
+use crate::connect::client::hints::write_failure;
 use crate::connect::connect;
 use crate::input::{self, read_stdin_bytes};
 use crate::output::exit::{Exit, Failure};
@@ -24,7 +24,9 @@ pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
         None => client.txn(&txn).await,
     };
     let has_failed = done.as_ref().is_ok_and(|it| !it.succeeded);
-    let done = done.map_err(to_failure);
+    let done = done.map_err(|error| {
+        write_failure(error, "it is not known whether the transaction was applied")
+    });
     output::print_response(args.gateways.output, done, |result| format_txn_result(&body, &result))?;
     if has_failed {
         return Err(Failure::new(Exit::Refused, "a condition does not hold, so only `else` ran"));
@@ -65,24 +67,6 @@ fn warn_of_null_conditions(text: &str) {
             "warning: `{name}` of a condition is null, so it is not checked"
         ));
     }
-}
-
-/// Converts `error` into a failure. If the outcome is unknown, adds a hint on how to retry safely.
-fn to_failure(error: Error) -> Failure {
-    write_failure(error, "it is not known whether the transaction was applied")
-}
-
-/// Like [`to_failure`], with this `headline` for an unknown outcome.
-pub(super) fn write_failure(error: Error, headline: &str) -> Failure {
-    let hint = error.idempotency_key().map_or_else(
-        || "read the keys before you try again".to_owned(),
-        |key| format!("to repeat it safely, run it again with --key {key:?}"),
-    );
-    let failure = Failure::from(error).with_option_hints(&[KEY_OPTION, TIMEOUT_OPTION]);
-    if failure.exit != Exit::Unknown {
-        return failure;
-    }
-    failure.with_headline(headline).prepend_hint(hint)
 }
 
 /// Returns a summary line, followed by the result of each operation as tab-separated fields.

@@ -3,7 +3,7 @@
 
 use paxosd_client::Error;
 
-use crate::output::exit::Failure;
+use crate::output::exit::{Exit, Failure};
 
 /// The command line options that correspond to an HTTP parameter.
 pub(crate) const STALE_OPTION: &str = "--stale";
@@ -46,6 +46,20 @@ pub(crate) fn read_failure(error: Error) -> Failure {
     let Some(gap) = gap else { return failure };
     failure
         .append_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
+}
+
+/// Converts the error of a transaction into a failure. If the outcome is unknown, the failure gets
+/// this `headline`, and a hint on how to retry safely.
+pub(crate) fn write_failure(error: Error, headline: &str) -> Failure {
+    let hint = error.idempotency_key().map_or_else(
+        || "read the keys before you try again".to_owned(),
+        |key| format!("to repeat it safely, run it again with --key {key:?}"),
+    );
+    let failure = Failure::from(error).with_option_hints(&[KEY_OPTION, TIMEOUT_OPTION]);
+    if failure.exit != Exit::Unknown {
+        return failure;
+    }
+    failure.with_headline(headline).prepend_hint(hint)
 }
 
 /// Rewrites the HTTP routes in the `hint` of `node` as commands. Returns `None` if the hint names

@@ -35,7 +35,7 @@ impl Proposer {
                 shared.handover_policy.on_slower_than_leader(now);
             }
         }
-        let vote_times = phase.vote_times(shared);
+        let vote_times = phase.unloaded_vote_times(shared);
         let write_time = shared.candidates.update(
             shared.config.me,
             &vote_times,

@@ -23,8 +23,8 @@ use crate::learner::{LearnerHandle, Missing};
 /// While the indexer works, it updates its metrics this often.
 const METRICS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The indexer also wakes this often. It then indexes the few values that are left, makes space on a
-/// full disk, and checks whether an obstacle is gone.
+/// The indexer also wakes this often. It then indexes the few values that are left, makes space on
+/// a full disk, and checks whether an obstacle is gone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One step reads about this many bytes of the log.
@@ -91,8 +91,8 @@ impl Indexer {
         }
     }
 
-    /// Does one piece of work on the values before `end`. Returns whether more may follow at once, or
-    /// `None` if the node is stopping.
+    /// Does one piece of work on the values before `end`. Returns whether more may follow at once,
+    /// or `None` if the node is stopping.
     async fn do_next_job(&mut self, end: Index) -> Option<bool> {
         let rebuilds = self.index.rebuilds.load(Ordering::Acquire);
         let is_outdated =
@@ -192,8 +192,8 @@ impl Indexer {
         self.blocking(move |index| add_entries(index, &entries, &range)).await
     }
 
-    /// Adds the run that `write` produces, which has at most `bytes` bytes. `write` returns `None` if
-    /// it has discarded one of its sources instead.
+    /// Adds the run that `write` produces, which has at most `bytes` bytes. `write` returns `None`
+    /// if it has discarded one of its sources instead.
     async fn store_run(
         &mut self,
         bytes: u64,
@@ -215,7 +215,8 @@ impl Indexer {
         Some(self.report_outcome(&stored))
     }
 
-    /// Logs when the indexer gets stuck, and when it goes on. Returns whether `outcome` is a success.
+    /// Logs when the indexer gets stuck, and when it goes on. Returns whether `outcome` is a
+    /// success.
     fn report_outcome(&mut self, outcome: &io::Result<()>) -> bool {
         match (outcome, self.is_blocked) {
             (Err(error), false) => {

@@ -18,8 +18,8 @@ use tracing::warn;
 
 pub(super) use self::indexer::run_indexer;
 
-/// The indexer is woken once this many bytes of new values have piled up. Readers scan them meanwhile,
-/// which is cheaper than waking it for each append.
+/// The indexer is woken once this many bytes of new values have piled up. Readers scan them
+/// meanwhile, which is cheaper than waking it for each append.
 const WAKE_AFTER_BYTES: usize = 128 << 10;
 
 /// The index of event names, as the indexer and all readers share it.
@@ -95,8 +95,8 @@ impl NameIndex {
         if is_valid { read(&state.catalog) } else { read(&Catalog::default()) }
     }
 
-    /// Drops a run that cannot be read, so that the indexer builds it again. Does nothing if the run
-    /// was merged or deleted meanwhile.
+    /// Drops a run that cannot be read, so that the indexer builds it again. Does nothing if the
+    /// run was merged or deleted meanwhile.
     fn discard(&self, run: &Arc<Run>, error: &io::Error) {
         let mut state = self.state.lock();
         if !state.catalog.remove(run) {

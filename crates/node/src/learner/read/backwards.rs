@@ -1,8 +1,8 @@
 //! Finds the newest events before a position, for a reader that moves towards older values.
 //!
 //! The log can be read only forwards. So the reader scans one *window* of indices after another,
-//! each directly before the last. The windows grow while they are cheap, and the index of names lets
-//! the reader jump over values without a wanted event.
+//! each directly before the last. The windows grow while they are cheap, and the index of names
+//! lets the reader jump over values without a wanted event.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -61,8 +61,8 @@ struct Guide {
 }
 
 impl LearnerHandle {
-    /// Returns the newest selected events in `range`, whose values must be delivered. The result may
-    /// be empty, but it passes at least one value. Returns `None` if the node is stopping.
+    /// Returns the newest selected events in `range`, whose values must be delivered. The result
+    /// may be empty, but it passes at least one value. Returns `None` if the node is stopping.
     pub(crate) async fn earlier_events(
         &self,
         caller: &Caller,

@@ -24,8 +24,8 @@ struct PieceWriter {
     bytes_max: usize,
     /// Whether the piece may take more events.
     is_open: bool,
-    /// The size of the entries since the last one with a wanted value. `None` until the current scan
-    /// has reached its first value.
+    /// The size of the entries since the last one with a wanted value. `None` until the current
+    /// scan has reached its first value.
     passed_bytes: Option<usize>,
 }
 

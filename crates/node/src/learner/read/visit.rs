@@ -1,7 +1,7 @@
 //! Passes the log entries from a given list index on to a visitor, from memory or from disk.
 
-use paxosd_core::paxos::log_file::StoredEntry;
-use paxosd_core::reads::Bookmark;
+use bytes::Bytes;
+use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::Index;
 
 use super::{Missing, ValueSource, missing_values_error};
@@ -12,15 +12,15 @@ pub(in crate::learner) trait EntryVisitor: Send + 'static {
     /// Returns the index of the next value that the visitor wants.
     fn next_index(&self) -> Index;
 
-    /// Handles an entry, whose values may all lie before the wanted one. Returns whether the visitor
-    /// wants the following entry too.
+    /// Handles an entry, whose values may all lie before the wanted one. Returns whether the
+    /// visitor wants the following entry too.
     fn visit(&mut self, entry: &StoredEntry) -> bool;
 }
 
-/// Finds the digest of the write that has appended the value at `index`.
-struct DigestSearch {
+/// Finds the value at `index`.
+struct ValueSearch {
     index: Index,
-    digest: Option<u64>,
+    found: Option<ValueAt>,
 }
 
 impl LearnerHandle {
@@ -72,26 +72,26 @@ impl LearnerHandle {
         }
     }
 
-    /// Returns the [digest](Bookmark::digest) of the write that has appended the value at `index`,
-    /// which must be delivered. Returns `None` if the node is stopping.
-    pub(crate) async fn digest_at(&self, index: Index) -> Option<Result<u64, Missing>> {
-        let search = DigestSearch { index, digest: None };
+    /// Returns the value at `index`, which must be delivered, with an empty text. Returns `None` if
+    /// the node is stopping.
+    pub(crate) async fn details_at(&self, index: Index) -> Option<Result<ValueAt, Missing>> {
+        let search = ValueSearch { index, found: None };
         let (search, read) = self.visit_entries(search, index.next()).await?;
         match read {
-            Ok(()) => search.digest.map(Ok),
+            Ok(()) => search.found.map(Ok),
             Err(missing) => Some(Err(missing)),
         }
     }
 }
 
-impl EntryVisitor for DigestSearch {
+impl EntryVisitor for ValueSearch {
     fn next_index(&self) -> Index {
-        if self.digest.is_some() { self.index.next() } else { self.index }
+        if self.found.is_some() { self.index.next() } else { self.index }
     }
 
     fn visit(&mut self, entry: &StoredEntry) -> bool {
-        let values = entry.stored_in(self.index, self.index.next());
-        self.digest = values.first().map(|value| Bookmark::digest(value.id));
-        self.digest.is_none()
+        let value = entry.stored_in(self.index, self.index.next()).pop();
+        self.found = value.map(|value| ValueAt { value: Bytes::new(), ..value });
+        self.found.is_none()
     }
 }

@@ -2,18 +2,15 @@
 
 mod lines;
 
-use std::io::{self, Read};
-
 use paxosd_client::{Appended, Error, ErrorKind};
 use paxosd_config::Env;
 use paxosd_core::types::Role;
-use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use crate::args::SendArgs;
 use crate::connect::client::hints;
 use crate::connect::find_gateways;
-use crate::input::{INPUT_BYTES_MAX, as_text};
+use crate::input::{as_json, read_stdin_text};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
@@ -76,28 +73,6 @@ fn success_message(sent: Appended) -> String {
     let slot = sent.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
     let request = sent.request_id.map(|id| format!(", request {id}")).unwrap_or_default();
     format!("ok: index {}{slot}{request}", sent.index)
-}
-
-/// Returns `text` as a JSON value: parsed if `is_json`, and otherwise as a JSON string.
-pub(super) fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
-    if is_json {
-        return RawValue::from_string(text).map_err(|error| {
-            Failure::new(Exit::Usage, format!("the value is not JSON: {error}"))
-                .hint("leave out --json to write it as a string")
-        });
-    }
-    serde_json::value::to_raw_value(&text)
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot encode the value: {error}")))
-}
-
-pub(super) fn read_stdin_text() -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    io::stdin()
-        .lock()
-        .take(INPUT_BYTES_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| Failure::io("read standard input", &error))?;
-    as_text("standard input", bytes)
 }
 
 #[cfg(test)]

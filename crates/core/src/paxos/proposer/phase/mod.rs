@@ -98,6 +98,11 @@ impl Phase {
         self.as_leading().map(|leading| leading.vote_times(shared)).unwrap_or_default()
     }
 
+    /// Like [`Self::vote_times`], without the time that the writes have waited in the links.
+    pub(super) fn unloaded_vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
+        self.as_leading().map(|leading| leading.unloaded_vote_times(shared)).unwrap_or_default()
+    }
+
     /// Returns the delay that this proposer's own load can explain. Only a leader has load.
     fn delay_by_load(&self, shared: &Shared) -> LoadDelay {
         self.as_leading().map(|leading| leading.delay_by_load(shared)).unwrap_or_default()

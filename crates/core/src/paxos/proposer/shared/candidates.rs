@@ -32,8 +32,8 @@ pub(crate) struct Candidates {
     own_check: Option<u16>,
     /// A pessimistic estimate of the time of a write, for each proposer as the leader.
     write_times: BTreeMap<ProposerId, Duration>,
-    /// The proposers that were clearly slower than another when all reports were last complete. While
-    /// a near machine restarts, every quorum includes a far one, so all proposers look alike.
+    /// The proposers that were clearly slower than another when all reports were last complete.
+    /// While a near machine restarts, every quorum includes a far one, so all proposers look alike.
     slow_when_complete: BTreeSet<ProposerId>,
 }
 

@@ -40,7 +40,7 @@ pub(crate) use self::probes::LoadDelay;
 use self::probes::Probes;
 pub(crate) use self::queue::{MessageId, PackedBatch, SubmissionId, group_by_message};
 use self::random::Random;
-pub(crate) use self::reply_times::{ReplyTimes, SAMPLE_INTERVAL};
+pub(crate) use self::reply_times::{ReplyTimes, SAMPLE_INTERVAL, Samples};
 pub use self::report::ROUND_TRIPS_KEY;
 use self::space::DiskSpace;
 use self::stalls::Stalls;

@@ -29,7 +29,7 @@ pub(crate) struct ReplyTimes<Detail> {
 
 /// The most recent times of one kind, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Samples(VecDeque<Duration>);
+pub(crate) struct Samples(VecDeque<Duration>);
 
 /// A request that was sent to several acceptors.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl<Detail: Copy> ReplyTimes<Detail> {
 
 impl Samples {
     /// Adds a sample in place of the oldest one.
-    pub(super) fn add(&mut self, sample: Duration) {
+    pub(crate) fn add(&mut self, sample: Duration) {
         if self.0.len() == SAMPLES_MAX {
             self.0.pop_front();
         }
@@ -127,7 +127,7 @@ impl Samples {
 
     /// Returns these percentiles, each below 100. Returns `None` until half of the samples are
     /// there, because a few samples say little.
-    pub(super) fn percentiles<const N: usize>(
+    pub(crate) fn percentiles<const N: usize>(
         &self,
         percents: [usize; N],
     ) -> Option<[Duration; N]> {

@@ -277,7 +277,8 @@ impl Text {
             }
             piece.extend_from_slice(self.unwritten_prefix.take().unwrap_or_default().as_bytes());
             piece.extend_from_slice(head.as_bytes());
-            // The rest of this value is read from here, even if the index has led past other values.
+            // The rest of this value is read from here, even if the index has led past other
+            // values.
             self.next_index = stored.index;
         }
         if filter.selection.has_values && !self.write_json(&named.json, piece, bytes_max) {

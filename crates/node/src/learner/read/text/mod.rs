@@ -254,8 +254,9 @@ impl Text {
         has_capacity
     }
 
-    /// Appends `values`, which must be in order and in their stored form, until `piece` has about `bytes_max` bytes. Returns
-    /// `true` if the piece has capacity left and the text needs more values.
+    /// Appends `values`, which must be in order and in their stored form, until `piece` has about
+    /// `bytes_max` bytes. Returns `true` if the piece has capacity left and the text needs more
+    /// values.
     pub(super) fn write(
         &mut self,
         values: &[ValueAt],

@@ -108,9 +108,6 @@ impl Leading {
         out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.bytes() }));
         let defers_spares = !spare_delay(shared).is_zero() && self.spares.has_spares(quorum);
         let is_asked_at_once = |acceptor| !defers_spares || !self.spares.is_spare(acceptor);
-        if shared.probes.is_enabled() {
-            self.vote_times.on_proposal(now, slot, &shared.cluster, is_asked_at_once);
-        }
         for &acceptor in quorum.acceptors() {
             if is_asked_at_once(acceptor) {
                 let accept = proposal.accept_request(ballot, slot, first_unchosen);
@@ -125,6 +122,13 @@ impl Leading {
         let learners = shared.cluster.peers().learners.iter().copied();
         let counters = learners.filter(|&learner| proposal.are_votes_counted_by(learner));
         proposal.send_to_learners(counters, ToLearner::Proposed, ballot, slot, out);
+        if shared.probes.is_enabled() && self.vote_times.is_sample_due(now) {
+            // The delay of a spare says nothing about its disk.
+            let is_timed = |acceptor: &_| !defers_spares || !self.spares.is_spare(*acceptor);
+            let timed = shared.cluster.connected_acceptors().filter(is_timed).collect();
+            let link_delay = self.delay_by_load(shared).on_links;
+            self.vote_times.begin_sample(now, slot, timed, link_delay);
+        }
     }
 
     /// Counts an acceptor's vote (phase 2b). The vote that completes a quorum chooses the slot.

@@ -3,9 +3,9 @@
 //! A far leader and a leader with a full link look alike: both have much work in flight, and long
 //! round trips. Only the far one should hand over. So while the cause of a delay is in doubt, the
 //! leader now and then proposes nothing until its slots in flight are chosen, then probes the
-//! acceptors, and goes on when a quorum has replied. This *drain* leaves the links idle for about two
-//! round trips. Without the wait for the replies, the next batches could overtake the probes on a
-//! connection that they share.
+//! acceptors, and goes on when a quorum has replied. This *drain* leaves the links idle for about
+//! two round trips. Without the wait for the replies, the next batches could overtake the probes on
+//! a connection that they share.
 
 use std::time::Duration;
 
@@ -64,7 +64,8 @@ impl Leading {
         }
     }
 
-    /// Probes the acceptors once the slots of a running drain are chosen. Call this before proposing.
+    /// Probes the acceptors once the slots of a running drain are chosen. Call this before
+    /// proposing.
     #[inline]
     pub(super) fn advance_drain(
         &mut self,

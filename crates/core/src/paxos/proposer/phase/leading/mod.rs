@@ -236,6 +236,11 @@ impl Leading {
         self.vote_times.medians(&shared.cluster)
     }
 
+    /// Like [`Self::vote_times`], without the time that the writes have waited in the links.
+    pub(super) fn unloaded_vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
+        self.vote_times.medians_without_load(&shared.cluster)
+    }
+
     pub(super) fn check_invariants(&self, shared: &Shared) {
         let quorum = shared.cluster.quorum();
         assert!(self.ballot.proposer == shared.config.me, "a leader has a ballot of its own");

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::paxos::proposer::shared::{Cluster, ReplyTimes, SAMPLE_INTERVAL};
+use crate::paxos::proposer::shared::{Cluster, ReplyTimes, SAMPLE_INTERVAL, Samples};
 use crate::types::{AcceptorId, Instant, Slot};
 
 /// The recent times from an accept request to each acceptor's vote.
@@ -16,23 +16,33 @@ pub(super) struct VoteTimes {
     times: ReplyTimes<()>,
     /// The first slot that is proposed from this time on is timed.
     next_sample_at: Instant,
+    /// How long the timed slots may have waited in the links, behind the other slots in flight.
+    link_delays: Samples,
 }
 
 impl VoteTimes {
-    /// Records that the leader has proposed `slot`. Only the acceptors that get the request at once
-    /// are timed, because the delay of a spare says nothing about its disk.
+    /// Returns whether the slot that is proposed now should be timed.
     #[inline]
-    pub(super) fn on_proposal(
+    pub(super) fn is_sample_due(&self, now: Instant) -> bool {
+        now >= self.next_sample_at
+    }
+
+    /// Times the votes of the acceptors `timed` in `slot`, which the leader has just proposed.
+    /// `link_delay` is how long the slots in flight may need on the links.
+    pub(super) fn begin_sample(
         &mut self,
         now: Instant,
         slot: Slot,
-        cluster: &Cluster,
-        is_asked_at_once: impl Fn(AcceptorId) -> bool,
+        timed: Vec<AcceptorId>,
+        link_delay: Duration,
     ) {
-        if now >= self.next_sample_at {
-            let timed = cluster.connected_acceptors().filter(|id| is_asked_at_once(*id));
-            self.begin_sample(now, slot, timed.collect());
+        self.next_sample_at = now + SAMPLE_INTERVAL;
+        self.link_delays.add(link_delay);
+        self.times.retain(|acceptor| timed.contains(&acceptor));
+        while let Some((overdue, acceptor)) = self.times.overdue_reply(now) {
+            self.on_vote(now, Slot::new(overdue), acceptor);
         }
+        self.times.on_request(now, slot.get(), (), timed);
     }
 
     /// Records the vote of `acceptor` in `slot`.
@@ -52,12 +62,16 @@ impl VoteTimes {
         cluster.connected_acceptors().filter_map(median).collect()
     }
 
-    fn begin_sample(&mut self, now: Instant, slot: Slot, timed: Vec<AcceptorId>) {
-        self.next_sample_at = now + SAMPLE_INTERVAL;
-        self.times.retain(|acceptor| timed.contains(&acceptor));
-        while let Some((overdue, acceptor)) = self.times.overdue_reply(now) {
-            self.on_vote(now, Slot::new(overdue), acceptor);
+    /// Like [`Self::medians`], without the time that the leader's own writes can have waited in the
+    /// links to other machines. That time would follow the leadership, but looks like a slow disk.
+    pub(super) fn medians_without_load(&self, cluster: &Cluster) -> BTreeMap<AcceptorId, Duration> {
+        let [link_delay] = self.link_delays.percentiles([50]).unwrap_or_default();
+        let mut medians = self.medians(cluster);
+        for (acceptor, median) in &mut medians {
+            if !cluster.peers().near.contains(&acceptor.node()) {
+                *median = median.saturating_sub(link_delay);
+            }
         }
-        self.times.on_request(now, slot.get(), (), timed);
+        medians
     }
 }
