@@ -899,6 +899,7 @@ paths:
       operationId: getResponses
       summary: The newest values that were written through this node
       tags: [list]
+      parameters: [*unnamed]
       responses:
         "200":
           description: The values.

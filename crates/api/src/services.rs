@@ -7,6 +7,7 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 use paxosd_core::types::Role;
+use paxosd_http::Query;
 use paxosd_http::access::Admission;
 use paxosd_http::boxed;
 use paxosd_http::link::InboundLinks;
@@ -261,9 +262,9 @@ impl Services {
                     async move { expect_role_service(self.list.as_ref()).watch(&request).await },
                 )
             }
-            Endpoint::GetResponses => {
-                Box::pin(async { Ok(expect_role_service(self.list.as_ref()).get_responses()) })
-            }
+            Endpoint::GetResponses => Box::pin(async move {
+                expect_role_service(self.list.as_ref()).get_responses(Query::of(request.uri()))
+            }),
             Endpoint::Keys => Box::pin(async move {
                 expect_role_service(self.store.as_ref()).keys(scope, &request).await
             }),

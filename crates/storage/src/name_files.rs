@@ -15,7 +15,7 @@ use paxosd_core::types::{EpochDigest, Index};
 use super::durable::sync_directory;
 use super::free_bytes;
 
-const FOLDER: &str = "names";
+pub(super) const FOLDER: &str = "names";
 
 /// The name under which a run is written, until it is complete.
 const DRAFT_FILE: &str = "draft.tmp";

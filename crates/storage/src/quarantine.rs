@@ -61,7 +61,13 @@ impl Directory {
         let to = unused_numbered_folder(self.path(), OUTVOTED_FOLDER_PREFIX);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
         // must not recover values from this state, which the other learners have contradicted.
-        move_into(dir, &[DAMAGED_FOLDER, value_files::DIRECTORY, segments::DIRECTORY], &to)?;
+        let with_values = [
+            super::name_files::FOLDER,
+            DAMAGED_FOLDER,
+            value_files::DIRECTORY,
+            segments::DIRECTORY,
+        ];
+        move_into(dir, &with_values, &to)?;
         EndMarker::delete(dir)?;
         move_into(
             dir,

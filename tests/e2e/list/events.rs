@@ -103,6 +103,9 @@ fn each_route_shows_the_name_of_a_value_and_can_leave_named_values_out() {
     assert_eq!([stream.next_event().0, stream.next_event().0], [1, 3]);
     assert_eq!(ok(&cluster, "read --unnamed --numbered"), "1\t\"first\"\n3\t\"last\"\n");
 
+    let responses = get(&cluster, "client1", "/get-responses?filter=unnamed");
+    assert_eq!(responses["responses"][1]["value"], "last");
+
     let name_in_responses =
         |cluster: &Cluster| get(cluster, "client1", "/get-responses")["responses"][1]["key"].take();
     assert_eq!(name_in_responses(&cluster), "guests/1");

@@ -33,6 +33,9 @@ fn both_streams_pass_the_gap_of_a_restore_and_refuse_a_position_inside_it() {
         let beyond = refusal(&new, &path, "5001");
         assert_eq!((&beyond["status"], &beyond["replaced"]), (&json!(410), &json!(true)));
     }
+    for query in ["", "last=2", "reverse=true"] {
+        assert_eq!(page(&new, query)["events"].as_array().unwrap().len(), 2, "one page of {query}");
+    }
     assert_eq!(new.client(1).get("/watch?from=2").unwrap().status, 410);
     assert!(!command(&new, "events --reverse --from 100").output().unwrap().status.success());
     let mut waiting = new.client(1).stream("/watch?from=5002", None);
@@ -74,7 +77,8 @@ fn a_resumed_stream_repeats_its_position_and_says_when_it_has_caught_up() {
     append(&cluster, &["a", "b"]);
     for route in STREAMS {
         let text = text_until_caught_up(&cluster, route, Some("2"));
-        assert_eq!(text, ": resumed\nid: 2\n\nevent: caught-up\ndata: {\"next_index\":3}\n\n");
+        let data = r#"{"next_index":3,"oldest_index":1}"#;
+        assert_eq!(text, format!(": resumed\nid: 2\n\nevent: caught-up\ndata: {data}\n\n"));
     }
     let newest = text_until_caught_up(&cluster, "/events?last=1", None);
     assert!(newest.starts_with("id: 1\n\nid: 2\ndata: "), "{newest}");

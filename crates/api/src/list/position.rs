@@ -174,12 +174,20 @@ impl ValuesService {
             }
         };
         let index = list.index_after_loss(position.index().unwrap_or(Index::FIRST));
+        let oldest = list.gaps.next_value(list.oldest);
+        let mut hint = format!("read from index {index} on, to get all values since the restore");
+        if index > oldest {
+            hint = format!(
+                "{hint}; if this reader has also missed an earlier restore \
+                 without --skip-to, read from index {oldest} on"
+            );
+        }
         Problem::gone("The list was replaced")
             .detail(detail)
             .member("replaced", true)
             .member("history", list.history.to_string())
             .member("resume_index", index.get())
-            .hint(format!("read from index {index} on, to get all values since the restore"))
+            .hint(hint)
     }
 }
 

@@ -1,7 +1,7 @@
 //! `GET /get-responses`: lists the newest values that were written through this node.
 
-use hyper::{Response, StatusCode};
-use paxosd_http::Body;
+use hyper::StatusCode;
+use paxosd_http::Query;
 use paxosd_http::body::json as json_response;
 use paxosd_node::clock::date_time;
 use paxosd_node::gateway;
@@ -10,6 +10,8 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ListService;
+use super::values::omits_named;
+use crate::response::HttpResult;
 
 /// The response body of `GET /get-responses`.
 #[derive(Serialize)]
@@ -55,9 +57,11 @@ impl<'a> ResponseBody<'a> {
 }
 
 impl ListService {
-    pub(crate) fn get_responses(&self) -> Response<Body> {
+    pub(crate) fn get_responses(&self, query: Query<'_>) -> HttpResult {
+        let omits_named = omits_named(query)?;
         let responses = self.list.responses_with_names();
-        let responses = responses.iter().map(ResponseBody::of).collect();
-        json_response(StatusCode::OK, &ResponsesBody { responses })
+        let is_shown = |response: &ResponseBody<'_>| !(omits_named && response.key.is_present());
+        let responses = responses.iter().map(ResponseBody::of).filter(is_shown).collect();
+        Ok(json_response(StatusCode::OK, &ResponsesBody { responses }))
     }
 }

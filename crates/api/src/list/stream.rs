@@ -9,12 +9,13 @@ use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::paxos::message::Reading;
-use paxosd_core::resume::{Position, Start};
+use paxosd_core::resume::{ListState, Position, Start};
 use paxosd_core::types::Index;
 use paxosd_http::body::{BodySender, JSON, json_bytes};
 use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::client::problem::RETRY;
 use paxosd_node::learner::{Caller, Plan, Text};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ValuesService;
@@ -157,7 +158,7 @@ impl ValuesService {
         // no position that the reader has reached.
         let is_news = position.index().is_none() || options.has_cursors;
         let first_id = (is_news && start.next <= start.list.end).then(|| text.position_report());
-        let caught_up_at = options.reports_caught_up.then_some(start.list.end);
+        let catching_up = options.reports_caught_up.then_some(start.list);
         let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
@@ -165,7 +166,7 @@ impl ValuesService {
             if let Some(first_id) = first_id {
                 sender.send_data(first_id.into()).await.ok();
             }
-            let events = service.send_events(&mut text, caught_up_at, &mut sender);
+            let events = service.send_events(&mut text, catching_up, &mut sender);
             disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             abort_body_if_incomplete(!text.is_inside_value(), sender);
         });
@@ -179,11 +180,11 @@ impl ValuesService {
     }
 
     /// Sends new values until the learner stops serving or is cut off, or the caller disconnects.
-    /// Sends the event `caught-up` when it reaches the index `caught_up_at`.
+    /// Sends the event `caught-up` when it reaches the end of the list `catching_up`.
     async fn send_events(
         &self,
         text: &mut Text,
-        mut caught_up_at: Option<Index>,
+        mut catching_up: Option<ListState>,
         sender: &mut BodySender,
     ) {
         let Ok(learner) = self.learner.serving() else { return };
@@ -193,7 +194,7 @@ impl ValuesService {
         let mut unsent_position = None;
         loop {
             let end = delivered.borrow_and_update().next();
-            text.extend(caught_up_at.unwrap_or(end));
+            text.extend(catching_up.as_ref().map_or(end, |list| list.end));
             while self.has_next_value(text) {
                 let found = text.found();
                 let Ok(piece) = self.learner.piece(&caller, text).await else { return };
@@ -215,8 +216,10 @@ impl ValuesService {
                     return;
                 }
             }
-            if let Some(end) = caught_up_at.take() {
-                let event = format!("event: caught-up\ndata: {{\"next_index\":{end}}}\n\n");
+            if let Some(list) = catching_up.take() {
+                let data =
+                    json!({ "next_index": list.end.get(), "oldest_index": list.beginning().get() });
+                let event = format!("event: caught-up\ndata: {data}\n\n");
                 if sender.send_data(event.into()).await.is_err() {
                     return;
                 }

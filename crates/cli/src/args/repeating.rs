@@ -26,6 +26,9 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         ("bench", _) => "Each run writes its load again.",
         ("init", _) => "Safe: it continues, or refuses what is done.",
         ("restore", _) => "Safe: it refuses data, and --install refuses a folder that has run.",
+        ("events", _) => {
+            "Safe when it reads. `append` adds the event again, unless it has the same --key."
+        }
         ("recover", _) => "Safe: it refuses a directory that has data.",
         ("token", _) => "Each run can make another token.",
         ("certs", _) => "Each run can make new certificates.",
@@ -36,8 +39,8 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         ("keys", "get" | "list" | "watch" | "export" | "usage" | "history")
         | ("leases" | "users", "list" | "show")
         | (
-            "read" | "events" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check"
-            | "diff" | "backup" | "archive" | "manifests" | "completions" | "man",
+            "read" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check" | "diff"
+            | "backup" | "archive" | "manifests" | "completions" | "man",
             _,
         ) => "Safe: it changes nothing in the cluster.",
         ("members", "") => "Safe without a subcommand. Each subcommand has its own help.",

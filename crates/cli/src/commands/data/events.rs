@@ -77,6 +77,7 @@ async fn print_events(client: &Client, args: &EventsArgs) -> Result<(), Failure>
                 may_go_on = false;
                 continue;
             }
+            Err(error) if args.reverse => return Err(read_failure(error)),
             Err(error) => return Err(events_failure(error)),
         };
         may_go_on &= args.reverse;
@@ -127,7 +128,7 @@ fn reader(client: &Client, args: &EventsArgs) -> Events {
 /// Converts the error of a read into a failure, which says how to go on after a loss.
 fn events_failure(error: Error) -> Failure {
     let Some(index) = error.resume_index() else { return read_failure(error) };
-    read_failure(error).hint(format!("to read the events that are left, add --from {index}"))
+    read_failure(error).append_hint(&format!("to do that, add --from {index}"))
 }
 
 fn format_event_line(Event { index, key, time, value, .. }: &Event) -> String {

@@ -47,6 +47,11 @@ impl LearnerHandle {
             passed_bytes: None,
         };
         while writer.is_open {
+            let next_value = self.gaps.borrow().next_value(writer.text.rest().0);
+            writer.text.skip_to(next_value);
+            if next_value >= until {
+                break;
+            }
             if let Some(search) = writer.text.due_search() {
                 writer.text.follow(self.search_names(search).await?);
             }

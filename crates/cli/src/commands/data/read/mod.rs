@@ -45,10 +45,25 @@ pub(crate) async fn read(options: ReadOptions, env: &Env) -> Result<(), Failure>
     if page.values.is_empty() && output::terminal_width().is_some() {
         output::print_to_stderr(&empty_page_notice(&page));
     }
+    report_named_values(&page);
     if let (None, Some(omitted_notice)) = (args.limit, omitted_values_notice(&page, args.from)) {
         output::print_to_stderr(&omitted_notice);
     }
     Ok(())
+}
+
+/// Tells a person that `page` has values with a name, because the lines do not show names. Returns
+/// whether there are such values.
+fn report_named_values(page: &ValuesPage) -> bool {
+    let Some(first) = page.keys.first() else { return false };
+    if output::terminal_width().is_some() {
+        output::print_to_stderr(&format!(
+            "some values have a name, such as that at index {}; `paxosd events` shows their names, \
+             and --unnamed leaves them out",
+            first.index
+        ));
+    }
+    true
 }
 
 /// Returns a notice that the `count` oldest values were not printed, or `None` if `count` is 0.

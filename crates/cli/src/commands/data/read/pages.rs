@@ -2,7 +2,7 @@
 
 use paxosd_client::Client;
 
-use super::{DEFAULT_VALUE_LIMIT, format_value_lines, older_omitted_notice};
+use super::{DEFAULT_VALUE_LIMIT, format_value_lines, older_omitted_notice, report_named_values};
 use crate::args::{Format, ReadArgs};
 use crate::connect::client::hints::read_failure;
 use crate::output;
@@ -37,6 +37,7 @@ pub(super) async fn print_value_pages(
     } else if let Some(limit) = args.limit {
         values = values.limit(limit);
     }
+    let mut knows_of_names = unnamed || args.gateways.output == Format::Json;
     loop {
         let next = values.next_index();
         let page = match values.next_page().await {
@@ -56,6 +57,7 @@ pub(super) async fn print_value_pages(
             }
         };
         has_begun = true;
+        knows_of_names = knows_of_names || report_named_values(&page);
         let has_reader = match args.gateways.output {
             Format::Text => output::print_bytes_unless_pipe_closed(
                 format_value_lines(&page, args.numbered)?.as_bytes(),

@@ -136,8 +136,9 @@ impl EventFilter {
 
 #[doc(hidden)]
 impl Text {
-    /// Creates a page of the events in `plan`, for a reader whose position is `start`. The page may
-    /// end before the plan does. `oldest` is the index at which the list begins.
+    /// Creates a page of the delivered events from the start of `plan` on, for a reader whose
+    /// position is `start`. The page may end earlier. `oldest` is the index at which the list
+    /// begins.
     #[must_use]
     pub fn event_page(selection: Selection, plan: &Plan, start: Bookmark, oldest: Index) -> Self {
         let page = Page { start, oldest, delivered: plan.delivered };
@@ -145,7 +146,7 @@ impl Text {
             unwritten_prefix: Some("{\"ok\":true,\"events\":["),
             unwritten_suffix: Some(String::new()),
             filter: Some(EventFilter::new(selection, Some(page))),
-            ..Self::of(ValueFormat::Object, plan.from, plan.until)
+            ..Self::of(ValueFormat::Object, plan.from, plan.delivered.next().max(plan.from))
         }
     }
 
