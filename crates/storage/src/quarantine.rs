@@ -24,7 +24,7 @@ use super::end_marker::EndMarker;
 use super::identity::IDENTITY_FILE;
 use super::segments::{self, list_names, list_segments};
 use super::uncached::{is_complete, path_of};
-use super::{Directory, DiskError, Snapshots, snapshots, value_files};
+use super::{Directory, DiskError, Snapshots, name_files, snapshots, value_files};
 
 /// The quarantine folder for damaged files, inside a node's directory.
 pub(super) const DAMAGED_FOLDER: &str = "damaged";
