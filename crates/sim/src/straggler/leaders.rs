@@ -61,7 +61,8 @@ pub(crate) fn a_leader_with_full_links_stays() {
 /// Each machine that leads becomes far, and stays so for a while after its handover.
 pub(crate) fn a_handover_that_has_helped_does_not_delay_the_next() {
     let mut traffic = NEAR.begin();
-    for handovers in 1..=5 {
+    // Whichever machines take turns, one of them must hand over four times.
+    for handovers in 1..=10 {
         traffic.handicap_leader(Handicap::Delay(FAR));
         traffic.run_for(ADAPTATION + 5 * SECOND);
         assert!(traffic.world.automatic_handovers == handovers, "a far leader pauses in vain");
@@ -155,13 +156,15 @@ pub(crate) fn a_near_machine_succeeds_a_leader() {
 }
 
 /// As in a rolling restart, the leader stops soon after one of the other proposers has started.
+/// If that is the far one, it has only now become far, so nobody remembers it as slow.
 pub(crate) fn a_near_machine_succeeds_a_leader_after_a_restart() {
     for (far_nth, restarted_nth) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         let mut traffic = NEAR.begin();
         let leader = traffic.leader();
         let far = (leader + far_nth) % 3;
-        traffic.world.options.far_machine = Some((far, FAR / 2));
+        traffic.world.options.far_machine = (far_nth != restarted_nth).then_some((far, FAR / 2));
         traffic.run_for(ADAPTATION / 2);
+        traffic.world.options.far_machine = Some((far, FAR / 2));
         let restarted = node(PROPOSERS + (leader + restarted_nth) % 3);
         traffic.world.crash(restarted);
         traffic.world.schedule(Duration::ZERO, Happening::Start(restarted));
