@@ -8,11 +8,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::gossip::METADATA_VALUE_BYTES_MAX;
 use crate::types::{AcceptorId, NodeId};
 
 /// The gossip key under which a proposer publishes its round trips to the acceptors.
 pub const ROUND_TRIPS_KEY: &str = "round_trips";
+
+/// The longest value that gossip carries under one key.
+const LINE_BYTES_MAX: usize = 128;
 
 /// The unit of the times in a report.
 const TIME_UNIT: Duration = Duration::from_micros(100);
@@ -82,7 +84,7 @@ impl Report {
         words.extend((!self.stall.is_zero()).then(|| format!("stall={}", units(self.stall))));
         for (acceptor, RoundTrip { usual, slow }) in round_trips {
             words.push(format!("{}={}-{}", acceptor.node(), units(*usual), units(*slow)));
-            if words.join(" ").len() > METADATA_VALUE_BYTES_MAX {
+            if words.join(" ").len() > LINE_BYTES_MAX {
                 words.pop();
                 break;
             }

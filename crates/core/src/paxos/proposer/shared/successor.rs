@@ -28,7 +28,8 @@ impl Successor {
         Outbound::Proposer(self.proposer, ToProposer::Resign { ballot })
     }
 
-    /// Returns whether a `Resign` with `ballot` says that an operator has chosen its receiver, `me`.
+    /// Returns whether a `Resign` with `ballot` says that an operator has chosen its receiver,
+    /// `me`.
     pub(crate) fn is_chosen_by_operator(me: ProposerId, ballot: Ballot) -> bool {
         ballot.proposer == me
     }
