@@ -112,8 +112,8 @@ def append(machine: Machine, events: int) -> None:
     names = events // EVENTS_PER_NAME
     for first in range(0, events, EVENTS_PER_TRANSACTION):
         numbers = range(first, first + EVENTS_PER_TRANSACTION)
-        appends = [{"key": name_of(it % names), "value": {"added": "tea", "n": it}} for it in numbers]
-        machine.text("/txn", {"then": [{"append": it} for it in appends]})
+        batch = [{"key": name_of(it % names), "value": {"added": "tea", "n": it}} for it in numbers]
+        machine.text("/txn", {"then": [{"append": it} for it in batch]})
     # The learner indexes the last few values within ten seconds.
     time.sleep(11)
     while machine.metric("unindexed_values") > 0:
