@@ -61,12 +61,8 @@ impl Directory {
         let to = unused_numbered_folder(self.path(), OUTVOTED_FOLDER_PREFIX);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
         // must not recover values from this state, which the other learners have contradicted.
-        let with_values = [
-            super::name_files::FOLDER,
-            DAMAGED_FOLDER,
-            value_files::DIRECTORY,
-            segments::DIRECTORY,
-        ];
+        let with_values =
+            [name_files::FOLDER, DAMAGED_FOLDER, value_files::DIRECTORY, segments::DIRECTORY];
         move_into(dir, &with_values, &to)?;
         EndMarker::delete(dir)?;
         move_into(
