@@ -75,6 +75,10 @@ data:
       timeout_ms: 300               # without a heartbeat for this long, the nodes elect a new leader;
                                     # at least twice heartbeat_ms
 
+    # Which proposer leads. Earlier releases reject this section.
+    # leader:
+      # automatic_handover: true    # a leader that stays slow or far away hands over to a faster one
+
     # How the leader proposes writes. It collects them in batches, and puts each batch into one slot of
     # the log.
     proposer:
