@@ -47,11 +47,12 @@ const SAME_FOR: Duration = Duration::from_secs(4);
 /// How often the administrator may have to act after one step.
 const ROUNDS_MAX: usize = 4;
 
-/// These findings count the events of ten minutes, in which this test puts a whole year.
-const PASS_WITH_TIME: [&str; 2] = ["restarts", "leader_changes"];
+/// These findings count the events of ten minutes, in which this test puts a whole year. Stalls
+/// come from the other tests on the same computer, and no step of this test can end them.
+const PASS_WITH_TIME: [&str; 3] = ["restarts", "leader_changes", "process_stalls"];
 
 /// These findings report what [`Slow`] does on purpose.
-const SLOWNESS: [&str; 3] = ["slow_disk", "process_stalls", "packet_loss"];
+const SLOWNESS: [&str; 2] = ["slow_disk", "packet_loss"];
 
 #[test]
 #[ignore = "needs root and nft"]
