@@ -7,6 +7,8 @@ use hyper::header::{CACHE_CONTROL, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use paxosd_http::{Body, Query, sse};
 
+use crate::request::last_event_id;
+
 /// Returns whether `request` is an `EventSource` watch that names a position to resume from. A
 /// watch without a position must get the real error. Otherwise it would consider itself open, and
 /// miss the events until it reconnects.
@@ -25,11 +27,6 @@ pub(super) fn is_resumed_watch<B>(request: &Request<B>) -> bool {
         && sse::is_preferred(request.headers())
         && request.headers().get_all(CACHE_CONTROL).iter().any(forbids_cache)
         && has_position()
-}
-
-/// Returns the id after which `request` resumes a stream.
-pub(super) fn last_event_id<B>(request: &Request<B>) -> Option<&HeaderValue> {
-    request.headers().get("last-event-id").filter(|id| !id.is_empty())
 }
 
 /// Replaces a temporary error (5xx or 429) with a stream that ends at once, and tells the browser

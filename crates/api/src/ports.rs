@@ -213,7 +213,7 @@ impl Service for PortService {
         }
         let is_resumed_watch = event_source::is_resumed_watch(&request);
         let last_event_id =
-            method.is_safe().then(|| event_source::last_event_id(&request).cloned()).flatten();
+            method.is_safe().then(|| crate::request::last_event_id(&request).cloned()).flatten();
         let mut guard_receiver = self.shared.access.guards();
         let (route, (result, admitted)) = match self.router.find(&method, &path) {
             Err(missed) => {

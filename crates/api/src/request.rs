@@ -143,13 +143,18 @@ pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
 /// 400 if the id is not a number. Starting somewhere else would skip events.
 pub(super) fn first_event_id<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
     let from = Query::of(request.uri()).parse("from")?;
-    if request.headers().get("last-event-id").is_none_or(HeaderValue::is_empty) {
+    if last_event_id(request).is_none() {
         return Ok(from);
     }
     let last = sse::last_event_id(request.headers()).ok_or_else(|| {
         Problem::bad_request("Bad Last-Event-ID").hint("send the id of the last event: a number")
     })?;
     Ok(Some(last.saturating_add(1)))
+}
+
+/// Returns the id after which `request` resumes a stream. An empty id counts as none.
+pub(super) fn last_event_id<B>(request: &Request<B>) -> Option<&HeaderValue> {
+    request.headers().get("last-event-id").filter(|id| !id.is_empty())
 }
 
 /// Returns the request's timeout: `?timeout_ms=`, or else the setting `client.timeout_ms`.

@@ -85,6 +85,13 @@ impl ListState {
         if has_deleted { self.oldest } else { Index::FIRST }
     }
 
+    /// Returns the index of the oldest value that still exists, or of the next new value if the
+    /// list is empty.
+    #[must_use]
+    pub fn first_value(&self) -> Index {
+        self.gaps.next_value(self.oldest)
+    }
+
     /// Returns the index of the last value before `next`, if the learner has that value.
     #[must_use]
     pub fn value_before(&self, next: Index) -> Option<Index> {
@@ -114,7 +121,7 @@ impl ListState {
         digest: u64,
     ) -> Result<Index, Refusal> {
         let next = match position.start {
-            Start::Oldest => return Ok(self.gaps.next_value(self.oldest)),
+            Start::Oldest => return Ok(self.first_value()),
             Start::End => return Ok(self.end),
             Start::From(index) | Start::Exactly(index) => index.max(Index::FIRST),
             Start::After(last) => last.next(),

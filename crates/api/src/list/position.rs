@@ -1,5 +1,6 @@
-//! Reads a reader's position from its request, and finds where the reader begins. The core decides
-//! that (`paxosd_core::resume`), and this module gathers the facts and words the refusals.
+//! Parses a reader's position from its request, and finds the index at which the reader begins.
+//! `paxosd_core::resume` makes that decision. This module supplies the state of the list, and turns
+//! a refusal into an HTTP error.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use paxosd_node::client::problem::RETRY;
 use serde_json::json;
 
 use super::ValuesService;
-use crate::request::first_event_id;
+use crate::request::{first_event_id, last_event_id};
 
 /// The response header that identifies the history of the list. Each restore begins a new one.
 const HISTORY_HEADER: HeaderName = HeaderName::from_static("paxos-history");
@@ -42,7 +43,7 @@ pub(super) fn parse_position<B>(
     from: fn(Index) -> Start,
 ) -> Result<Option<Position>, Problem> {
     let query = Query::of(request.uri());
-    let last_id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
+    let last_id = last_event_id(request);
     if let Some(cursor) = last_id.and_then(|id| id.to_str().ok()?.trim().parse().ok()) {
         return Ok(Some(Position { start: Start::Cursor(cursor), earlier: None }));
     }
@@ -174,7 +175,7 @@ impl ValuesService {
             }
         };
         let index = list.index_after_loss(position.index().unwrap_or(Index::FIRST));
-        let oldest = list.gaps.next_value(list.oldest);
+        let oldest = list.first_value();
         let mut hint = format!("read from index {index} on, to get all values since the restore");
         if index > oldest {
             hint = format!(

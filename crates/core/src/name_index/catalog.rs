@@ -240,7 +240,7 @@ impl Catalog {
     fn first_range_to_scan(&self, list: &ListState) -> Option<Range<Index>> {
         let mut taken: Vec<_> = self.ranges().chain(self.unreadable.iter().cloned()).collect();
         taken.sort_by_key(|range| range.start);
-        let mut start = list.gaps.next_value(list.oldest);
+        let mut start = list.first_value();
         let mut end = list.end;
         for range in taken {
             if range.start > start {

@@ -13,7 +13,8 @@ use crate::rng::SimRng;
 pub(super) struct Reader {
     /// Whether it resumes with a cursor, instead of the index of its last value.
     uses_cursors: bool,
-    /// Its position after the last value that it has read. The digest is the id of that value.
+    /// The reader's position after its last value. The model uses the id of that value as the
+    /// cursor's digest.
     cursor: Option<Bookmark>,
     /// The id of the newest write when it last read.
     known_id: u64,

@@ -21,7 +21,7 @@ const STEP: Duration = Duration::from_millis(1);
 /// In one of this many steps, a caller puts and another one gets.
 const STEPS_PER_CALL: u32 = 200;
 
-/// The same while the calls are timed.
+/// Replaces [`STEPS_PER_CALL`] while the calls are timed, so that the medians have more samples.
 const STEPS_PER_TIMED_CALL: u32 = 25;
 
 /// Calls are timed for this long. A call without a response after the same time counts as slow.

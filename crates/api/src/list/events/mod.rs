@@ -139,7 +139,7 @@ impl ValuesService {
             return Ok(());
         }
         let since_ms = params.selection.since_ms;
-        let oldest = list.gaps.next_value(list.oldest);
+        let oldest = list.first_value();
         if since_ms > 0 && oldest < list.end {
             let oldest = self.learner.details_at(oldest, params.timeout).await;
             if oldest.map_err(|error| self.read_error(error))?.at_ms < since_ms {

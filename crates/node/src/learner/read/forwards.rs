@@ -14,7 +14,7 @@ use crate::learner::LearnerHandle;
 /// If the next event is more than this many values ahead, the reader seeks instead of scanning.
 const SCANNED_DISTANCE_MAX: u64 = 256;
 
-/// It also seeks once it has scanned this many bytes without reaching that event.
+/// The reader also seeks once it has scanned this many bytes without reaching the next event.
 const SCANNED_BYTES_MAX: usize = 256 << 10;
 
 /// Writes one piece of a response.

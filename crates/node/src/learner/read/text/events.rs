@@ -17,7 +17,7 @@ use crate::learner::Plan;
 /// matched.
 pub(in crate::learner::read) const SCAN_BYTES_MAX: usize = 4 << 20;
 
-/// It also ends after this many bytes of the entries to which the index of names has led it.
+/// A chunk also ends after reading this many bytes of entries that the index of names has found.
 pub(in crate::learner::read) const GUIDED_BYTES_MAX: usize = 64 << 20;
 
 /// A reader takes at most this many indices from the index of names at a time.
@@ -54,7 +54,7 @@ pub(super) struct EventFilter {
     events_written: usize,
     /// How many bytes of the log were scanned for the current chunk of the response.
     scanned_bytes: usize,
-    /// The same for the entries to which `candidates` have led.
+    /// How many bytes of the entries at `candidates` were read for the current chunk.
     guided_bytes: usize,
     /// How many bytes of the log were scanned since the last selected event.
     unmatched_bytes: usize,

@@ -3,7 +3,7 @@
 //! A leader handles every write, so under load it replies later than the other proposers. That
 //! delay would move with the leadership, and must not count against the leader. So the leader
 //! subtracts from each round trip the time that a modest machine needs for the work that waits.
-//! It never subtracts the distance itself, which a `drain` measures.
+//! It never subtracts the round trip that remains without load, which the module `drain` measures.
 
 use std::time::Duration;
 
