@@ -729,6 +729,8 @@ bugs! {
     HideOwnStalls,
     /// The leader compares the proposers without the times of the acceptors' disks.
     IgnoreLeadersDisk,
+    /// The leader assumes that a disk whose votes it has not timed is fast.
+    TrustUntimedDisk,
     /// A leader hands over because of a delay that its load causes.
     BlameLeaderForLoad,
     /// A far leader excuses its distance with the work that waits because of that distance.

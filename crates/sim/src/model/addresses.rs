@@ -55,7 +55,7 @@ pub(super) fn a_silent_machine_does_not_multiply_the_gossip_of_the_others() {
     let calm = site.run();
     site.stop((5, 5));
     site.run();
-    assert!(site.run() <= 3 * calm, "gossip grows when news is late");
+    assert!(site.run() <= 2 * calm, "gossip grows when news is late");
 }
 
 /// The nodes that run, by their addresses.

@@ -84,6 +84,14 @@ pub(crate) fn a_leader_stays_if_all_processes_stall() {
     assert!(scene.handovers_if_all_have(Handicap::SlowCpu(29)) == 0, "the leader moves in vain");
 }
 
+/// With this seed, the two remote acceptors take turns as the spare, so the leader times only its
+/// own disk.
+pub(crate) fn a_leader_stays_if_all_disks_are_slow() {
+    let round_trip = Duration::from_millis(80);
+    let scene = Scene { layout: Layout::ThreeMachines, round_trip, seed: 763_882_979_155 };
+    assert!(scene.handovers_if_all_have(Handicap::SlowDisk(1177)) == 0, "the leader moves in vain");
+}
+
 /// All machines become far, while gossip is too slow to tell the leader.
 pub(crate) fn a_leader_does_not_trust_old_reports() {
     let mut traffic = NEAR.begin();

@@ -102,8 +102,12 @@ impl Measurements<'_> {
             + nth_smallest(votes.collect(), self.quorum)
     }
 
+    /// Returns how long `acceptor` needs to store a vote. The leader does not time the votes of
+    /// spares, so a disk without measurements counts as the slowest measured one. Otherwise, among
+    /// equally slow disks, the leader would always seem to have the worst.
     fn disk_time(self, acceptor: AcceptorId) -> Duration {
-        self.disk_times.get(&acceptor).copied().unwrap_or_default()
+        let slowest = || self.disk_times.values().max().filter(|_| !planted(Bug::TrustUntimedDisk));
+        self.disk_times.get(&acceptor).or_else(slowest).copied().unwrap_or_default()
     }
 }
 
