@@ -1,8 +1,8 @@
 //! A run: a file with the names of all events in a range of list indices.
 //!
 //! The file has [blocks](super::block) of postings, sorted by name and then by index, and ends with
-//! a trailer. The trailer has the fields of [`Run`] as varints, followed by their length and their
-//! CRC-32C in four little-endian bytes each.
+//! a trailer. The trailer has the fields of [`Run`], with the numbers as varints. Their length and
+//! their CRC-32C follow in four little-endian bytes each.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -15,10 +15,18 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{EpochDigest, Index};
 
 /// A part of every checksum. Raise it when the layout changes, and old files are rebuilt.
-const LAYOUT_VERSION: u32 = 1;
+const LAYOUT_VERSION: u32 = 2;
 
 /// The size of the length and the checksum with which a file ends.
 const FOOTER_BYTES: u8 = 8;
+
+/// One block in this many has a [`Fence`].
+const BLOCKS_PER_FENCE: u64 = 4;
+
+/// The beginning of the first name in a block, padded with zeros. The fences of a run stay in
+/// memory, and spare a search most reads of its bisection. They take 0.2% of the run's size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Fence([u8; 32]);
 
 /// The content of a run's file.
 pub trait RunFile {
@@ -44,6 +52,7 @@ pub struct Run {
     /// The number of postings.
     pub(super) events: u64,
     blocks: u64,
+    fences: Vec<Fence>,
     pub(super) times: Vec<TimeSpan>,
 }
 
@@ -142,9 +151,12 @@ impl Run {
     fn encode(&self) -> Vec<u8> {
         let Range { start, end } = self.range;
         let fields = [self.history.0, start.get(), end.get(), self.events, self.blocks];
-        let times = self.times.iter().flat_map(|span| [span.end.get(), span.newest_ms]);
         let mut trailer = Vec::new();
-        for number in fields.into_iter().chain(times) {
+        for number in fields {
+            encode_varint(number, &mut trailer);
+        }
+        trailer.extend(self.fences.iter().flat_map(|fence| fence.0));
+        for number in self.times.iter().flat_map(|span| [span.end.get(), span.newest_ms]) {
             encode_varint(number, &mut trailer);
         }
         trailer
@@ -157,18 +169,41 @@ impl Run {
         let end = Index::new(read_number(input)?);
         let events = read_number(input)?;
         let blocks = read_number(input)?;
+        let mut fences = Vec::new();
+        for _ in 0..blocks.div_ceil(BLOCKS_PER_FENCE) {
+            let (fence, rest) = input.split_first_chunk().ok_or_else(damaged)?;
+            fences.push(Fence(*fence));
+            *input = rest;
+        }
         let mut times = Vec::new();
         while !input.is_empty() {
             let end = Index::new(read_number(input)?);
             times.push(TimeSpan { end, newest_ms: read_number(input)? });
         }
-        Ok(Self { history, range: start..end, events, blocks, times })
+        Ok(Self { history, range: start..end, events, blocks, fences, times })
+    }
+
+    /// Returns the blocks that the fences leave for a search of `name`. The first of them begins
+    /// below that name, unless it is the first of the run. All later blocks begin above it.
+    fn blocks_around(&self, name: &[u8]) -> Range<u64> {
+        let target = Fence::of(name);
+        let block_at = |fence: usize| u64::try_from(fence).unwrap_or(0) * BLOCKS_PER_FENCE;
+        let below = self.fences.partition_point(|fence| *fence < target);
+        let not_above = self.fences.partition_point(|fence| *fence <= target);
+        block_at(below.saturating_sub(1))..block_at(not_above).min(self.blocks)
     }
 
     /// Returns the value with which the checksum of the block with this number begins.
     fn checksum_seed(&self, block: u64) -> u32 {
         let place = [self.history.0, self.range.start.get(), self.range.end.get(), block];
         crc32c::crc32c_append(LAYOUT_VERSION, place.map(u64::to_le_bytes).as_flattened())
+    }
+}
+
+impl Fence {
+    /// Returns the fence of `name`. A lower fence always belongs to a lower name.
+    fn of(name: &[u8]) -> Self {
+        Self(std::array::from_fn(|position| name.get(position).copied().unwrap_or(0)))
     }
 }
 
@@ -179,13 +214,16 @@ impl<W: Write> RunWriter<W> {
         times: Vec<TimeSpan>,
         output: W,
     ) -> Self {
-        let run = Run { history, range, events: 0, blocks: 0, times };
+        let run = Run { history, range, events: 0, blocks: 0, fences: Vec::new(), times };
         Self { run, block: BlockBuilder::default(), output }
     }
 
     pub(super) fn push(&mut self, name: &[u8], index: Index) -> io::Result<()> {
         if !self.block.has_space_for(name) {
             self.write_block()?;
+        }
+        if self.block.is_empty() && self.run.blocks.is_multiple_of(BLOCKS_PER_FENCE) {
+            self.run.fences.push(Fence::of(name));
         }
         self.block.push(name, index.beyond(self.run.range.start));
         self.run.events += 1;
@@ -222,8 +260,7 @@ impl<'a, F: RunFile> Postings<'a, F> {
     pub(super) fn near(run: &'a Run, file: &'a F, target: (&[u8], Index)) -> io::Result<Self> {
         let mut postings = Self::new(run, file);
         // Bisect for the last block that begins at or below the target.
-        let mut low = 0;
-        let mut high = run.blocks;
+        let Range { start: mut low, end: mut high } = run.blocks_around(target.0);
         while high - low > 1 {
             let middle = low.midpoint(high);
             postings.load(middle)?;
@@ -261,5 +298,68 @@ impl<'a, F: RunFile> Postings<'a, F> {
         self.file.read_into(&mut block, number * u64::from(BLOCK_BYTES))?;
         self.next_block = number + 1;
         self.block.load(&block, self.run.checksum_seed(number))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// A file in memory that counts its reads.
+    struct CountingFile {
+        bytes: Vec<u8>,
+        reads: Cell<usize>,
+    }
+
+    impl RunFile for CountingFile {
+        fn length(&self) -> io::Result<u64> {
+            Ok(self.bytes.len().try_into().unwrap())
+        }
+
+        fn read_into(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+            self.reads.set(self.reads.get() + 1);
+            buffer.copy_from_slice(&self.bytes[offset.try_into().unwrap()..][..buffer.len()]);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_search_reads_few_blocks_however_long_the_run_is() {
+        assert!(most_reads_of_a_search(|number| format!("carts/{number:07}")) <= 5);
+    }
+
+    #[test]
+    fn names_that_differ_only_beyond_their_fences_are_found() {
+        let name_of = |number| format!("{}/{}/{number:07}", number / 40_000, "long".repeat(10));
+        assert!(most_reads_of_a_search(name_of) <= 10);
+    }
+
+    /// Writes a run with 200,000 ascending names, and searches for some of them. Returns the
+    /// highest number of reads that a search has needed.
+    fn most_reads_of_a_search(name_of: impl Fn(u64) -> String) -> usize {
+        const EVENTS: u64 = 200_000;
+        let history = EpochDigest(7);
+        let mut bytes = Vec::new();
+        let range = Index::FIRST..Index::FIRST.plus(EVENTS);
+        let mut writer = RunWriter::new(history, range, Vec::new(), &mut bytes);
+        for number in 0..EVENTS {
+            writer.push(name_of(number).as_bytes(), Index::FIRST.plus(number)).unwrap();
+        }
+        let written = writer.finish().unwrap();
+        let file = CountingFile { bytes, reads: Cell::new(0) };
+        let run = Run::read(&file, history).unwrap();
+        assert_eq!(run, written);
+
+        let reads_of_search = |number: u64| {
+            file.reads.set(0);
+            let name = name_of(number);
+            let mut postings = Postings::near(&run, &file, (name.as_bytes(), Index::ZERO)).unwrap();
+            while postings.advance().unwrap() && postings.name() < name.as_bytes() {}
+            assert_eq!(postings.index(), Index::FIRST.plus(number), "{name}");
+            file.reads.get()
+        };
+        (0..EVENTS).step_by(97).chain([EVENTS - 1]).map(reads_of_search).max().unwrap()
     }
 }

@@ -12,13 +12,14 @@ use paxosd_core::name_index::{Catalog, Job, Limits, Run};
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::resume::ListState;
 use paxosd_core::types::{EpochDigest, Index};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::{debug, info, warn};
 
 use super::{NameIndex, State};
-use crate::Shared;
 use crate::learner::read::EntryVisitor;
 use crate::learner::{LearnerHandle, Missing};
+use crate::{Shared, send_reply};
 
 /// While the indexer works, it updates its metrics this often.
 const METRICS_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,11 +34,18 @@ const STEP_BYTES: usize = 1 << 20;
 /// The index leaves at least this much of the disk free.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
+/// A piece of work for the indexer's thread.
+type Work = Box<dyn FnOnce(&NameIndex) + Send>;
+
 /// The state of the indexer's task.
 struct Indexer {
     shared: Arc<Shared>,
     learner: LearnerHandle,
     index: Arc<NameIndex>,
+    /// Sends work to the indexer's thread, which ends when this is dropped.
+    thread: mpsc::Sender<Work>,
+    /// The value of `NameIndex::rebuilds` when the index was last cleared.
+    cleared_at_rebuilds: u64,
     /// The history whose runs are in the catalog. `None` until the files are loaded.
     history: Option<EpochDigest>,
     /// How many bytes must stay free after a run is written. This rises once the index has had to
@@ -58,15 +66,32 @@ struct Step {
 pub(in crate::learner) async fn run_indexer(shared: Arc<Shared>, learner: LearnerHandle) {
     let stop = shared.stop.clone();
     let index = learner.names.clone();
+    let thread = start_thread(&shared, index.clone());
     let indexer = Indexer {
         shared,
         learner,
         index,
+        thread,
+        cleared_at_rebuilds: 0,
         history: None,
         free_bytes_min: FREE_BYTES_MIN,
         is_blocked: false,
     };
     stop.run_until_cancelled(indexer.run()).await;
+}
+
+/// Starts the thread that does the indexer's blocking work. The node waits for it before it stops.
+///
+/// The allocator keeps a heap for each thread. If the work ran on any thread of the pool, each of
+/// those heaps would grow to the size that the work needs.
+fn start_thread(shared: &Shared, index: Arc<NameIndex>) -> mpsc::Sender<Work> {
+    let (sender, mut queue) = mpsc::channel::<Work>(1);
+    shared.tracker.spawn_blocking(move || {
+        while let Some(work) = queue.blocking_recv() {
+            work(&index);
+        }
+    });
+    sender
 }
 
 impl Indexer {
@@ -95,9 +120,7 @@ impl Indexer {
     /// or `None` if the node is stopping.
     async fn do_next_job(&mut self, end: Index) -> Option<bool> {
         let rebuilds = self.index.rebuilds.load(Ordering::Acquire);
-        let is_outdated =
-            self.blocking(move |index| index.state.lock().rebuilds != rebuilds).await?;
-        if is_outdated {
+        if rebuilds != self.cleared_at_rebuilds {
             return self.clear(rebuilds).await;
         }
         let is_serving = self.learner.has_caught_up() && self.learner.fault.borrow().is_none();
@@ -161,6 +184,9 @@ impl Indexer {
             Ok(())
         };
         let cleared = self.blocking(clear).await?;
+        if cleared.is_ok() {
+            self.cleared_at_rebuilds = rebuilds;
+        }
         Some(self.report_outcome(&cleared))
     }
 
@@ -250,13 +276,14 @@ impl Indexer {
         Some(())
     }
 
-    /// Runs `work` on a thread that may block. The node waits for it before it stops.
+    /// Runs `work` on the indexer's thread, where it may block.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&NameIndex) -> T + Send + 'static,
     ) -> Option<T> {
-        let index = self.index.clone();
-        self.shared.tracker.spawn_blocking(move || work(&index)).await.ok()
+        let (reply, result) = oneshot::channel();
+        self.thread.send(Box::new(move |index| send_reply(reply, work(index)))).await.ok()?;
+        result.await.ok()
     }
 }
 
@@ -278,10 +305,9 @@ impl EntryVisitor for Step {
 
 /// Adds the values of `entries` that lie in `range`. Returns whether it has added any.
 fn add_entries(index: &NameIndex, entries: &[StoredEntry], range: &Range<Index>) -> bool {
-    let values: Vec<_> =
-        entries.iter().flat_map(|entry| entry.stored_in(range.start, range.end)).collect();
+    let values = entries.iter().flat_map(|entry| entry.stored_in(range.start, range.end));
     let catalog = &mut index.state.lock().catalog;
-    let added = values.iter().take_while(|value| {
+    let added = values.take_while(|value| {
         let name = Named::split(&value.value).map(|(name, _)| name);
         catalog.add(value.index, name, value.at_ms, value.value.len())
     });

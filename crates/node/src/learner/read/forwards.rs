@@ -17,6 +17,9 @@ const SCANNED_DISTANCE_MAX: u64 = 256;
 /// The reader also seeks once it has scanned this many bytes without reaching the next event.
 const SCANNED_BYTES_MAX: usize = 256 << 10;
 
+/// At most this many seeks share one turn at the disk, so that other readers get theirs.
+const JUMPS_PER_VISIT_MAX: usize = 16;
+
 /// Writes one piece of a response.
 struct PieceWriter {
     text: Text,
@@ -104,5 +107,16 @@ impl EntryVisitor for PieceWriter {
         let is_near = self.next_index().beyond(position) <= SCANNED_DISTANCE_MAX
             && (passed_bytes <= SCANNED_BYTES_MAX || self.next_index() == position);
         self.is_open && is_near && self.text.due_search().is_none()
+    }
+
+    fn expected_jumps(&self) -> Vec<Index> {
+        let pairs = self.text.candidates().zip(self.text.candidates().skip(1));
+        let far_pairs = pairs.filter(|(from, to)| to.beyond(from.next()) > SCANNED_DISTANCE_MAX);
+        far_pairs.map(|(_, to)| to).take(JUMPS_PER_VISIT_MAX).collect()
+    }
+
+    fn begin_jump(&mut self) -> bool {
+        self.passed_bytes = None;
+        self.is_open && self.text.due_search().is_none()
     }
 }

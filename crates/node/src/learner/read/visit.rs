@@ -1,7 +1,8 @@
 //! Passes the log entries from a given list index on to a visitor, from memory or from disk.
 
 use bytes::Bytes;
-use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::log_file::{Mark, StoredEntry, ValueAt};
 use paxosd_core::types::Index;
 
 use super::{Missing, ValueSource, missing_values_error};
@@ -15,6 +16,27 @@ pub(in crate::learner) trait EntryVisitor: Send + 'static {
     /// Handles an entry, whose values may all lie before the wanted one. Returns whether the
     /// visitor wants the following entry too.
     fn visit(&mut self, entry: &StoredEntry) -> bool;
+
+    /// Returns the later indices to which the visitor expects to jump, in ascending order. They are
+    /// located in advance, because waking a thread for each would take longer than reading them.
+    fn expected_jumps(&self) -> Vec<Index> {
+        Vec::new()
+    }
+
+    /// Prepares for a jump to the next index, after [`visit`](Self::visit) has returned `false`.
+    /// Returns whether the visitor wants to go on there.
+    fn begin_jump(&mut self) -> bool {
+        false
+    }
+}
+
+/// The place on disk from which a value can be read.
+struct DiskPlace {
+    /// The index of the value.
+    index: Index,
+    mark: Mark,
+    /// The scan must stop before this index.
+    until: Index,
 }
 
 /// Finds the value at `index`.
@@ -37,8 +59,7 @@ impl LearnerHandle {
     ) -> Option<(V, Result<(), Missing>)> {
         loop {
             let from = visitor.next_index();
-            let (mark, until) = match self.ask(|reply| Call::Find(from, until, reply)).await?.place
-            {
+            let first = match self.locate(from, until).await? {
                 ValueSource::Deleted(oldest) => {
                     return Some((visitor, Err(Missing::Deleted { from, oldest })));
                 }
@@ -46,15 +67,22 @@ impl LearnerHandle {
                     entries.iter().all(|entry| visitor.visit(entry));
                     return Some((visitor, Ok(())));
                 }
-                ValueSource::Disk(mark, until) => (mark, until),
+                ValueSource::Disk(mark, until) => DiskPlace { index: from, mark, until },
             };
+            let mark = first.mark;
+            let mut jumps = Vec::new();
+            for index in visitor.expected_jumps() {
+                let ValueSource::Disk(mark, until) = self.locate(index, until).await? else {
+                    break;
+                };
+                jumps.push(DiskPlace { index, mark, until });
+            }
             let scan = self.run_blocking_read(move |learner| {
-                let mut wants_more = true;
-                let scanned = learner.scan_values(mark, |entry| {
-                    wants_more = visitor.visit(&entry) && visitor.next_index() < until;
-                    wants_more
-                });
-                (visitor, scanned.map(|()| wants_more))
+                let scanned = learner.scan_from(&first, &mut visitor);
+                if matches!(scanned, Ok(false)) {
+                    learner.follow_jumps(&jumps, &mut visitor);
+                }
+                (visitor, scanned)
             });
             let scanned;
             (visitor, scanned) = scan.await?;
@@ -69,6 +97,40 @@ impl LearnerHandle {
                 Ok(_) => Ok(()),
             };
             return Some((visitor, result));
+        }
+    }
+
+    /// Asks the learner's task where the values from `from` on are stored.
+    async fn locate(&self, from: Index, until: Index) -> Option<ValueSource> {
+        Some(self.ask(|reply| Call::Find(from, until, reply)).await?.place)
+    }
+
+    /// Passes the entries at `place` to `visitor`. Returns whether the file has ended although the
+    /// visitor wants more. Blocks.
+    fn scan_from(
+        &self,
+        place: &DiskPlace,
+        visitor: &mut impl EntryVisitor,
+    ) -> Result<bool, JournalError> {
+        let mut wants_more = true;
+        self.scan_values(place.mark, |entry| {
+            wants_more = visitor.visit(&entry) && visitor.next_index() < place.until;
+            wants_more
+        })?;
+        Ok(wants_more)
+    }
+
+    /// Scans each of the places in `jumps`, for as long as `visitor` continues there. A failure is
+    /// left to the next visit, which locates the value again. Blocks.
+    fn follow_jumps(&self, jumps: &[DiskPlace], visitor: &mut impl EntryVisitor) {
+        for place in jumps {
+            if place.index < visitor.next_index() {
+                continue;
+            }
+            let continues_here = place.index == visitor.next_index() && visitor.begin_jump();
+            if !continues_here || !matches!(self.scan_from(place, visitor), Ok(false)) {
+                return;
+            }
         }
     }
 

@@ -182,6 +182,11 @@ impl Text {
         self.filter.as_ref().map_or(position, |filter| filter.next_wanted_index(position))
     }
 
+    /// Returns the indices that the index of names has found, and that are not read yet.
+    pub(in crate::learner::read) fn candidates(&self) -> impl Iterator<Item = Index> {
+        self.filter.iter().flat_map(|filter| &filter.candidates).copied()
+    }
+
     /// Returns a search of the index of names, if one is likely to pay. Pass its result to
     /// [`Text::follow`].
     pub(in crate::learner::read) fn due_search(&self) -> Option<Search> {
