@@ -731,6 +731,8 @@ bugs! {
     IgnoreLeadersDisk,
     /// The leader assumes that a disk whose votes it has not timed is fast.
     TrustUntimedDisk,
+    /// A busy leader blames its links for the whole time of the other machines' disks.
+    ExcuseRemoteDisks,
     /// A leader hands over because of a delay that its load causes.
     BlameLeaderForLoad,
     /// A far leader excuses its distance with the work that waits because of that distance.

@@ -347,6 +347,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::HideOwnStalls, play: leaders::a_leader_with_a_tenth_of_a_core_hands_over },
     Case { bug: Bug::IgnoreLeadersDisk, play: leaders::a_leader_with_a_slow_disk_hands_over },
     Case { bug: Bug::TrustUntimedDisk, play: leaders::a_leader_stays_if_all_disks_are_slow },
+    Case { bug: Bug::ExcuseRemoteDisks, play: leaders::a_busy_leader_stays_if_all_disks_are_slow },
     Case { bug: Bug::BlameLeaderForLoad, play: leaders::an_overloaded_leader_stays },
     Case { bug: Bug::BlameLeaderForLoad, play: leaders::a_leader_with_full_links_stays },
     Case { bug: Bug::BlameLoadForDistance, play: leaders::a_far_leader_hands_over_under_load },

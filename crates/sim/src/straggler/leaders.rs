@@ -92,6 +92,18 @@ pub(crate) fn a_leader_stays_if_all_disks_are_slow() {
     assert!(scene.handovers_if_all_have(Handicap::SlowDisk(1177)) == 0, "the leader moves in vain");
 }
 
+/// The leader's writes could explain the time of the remote votes, but the disks take that time.
+pub(crate) fn a_busy_leader_stays_if_all_disks_are_slow() {
+    for (round_trip_ms, disk_factor) in [(20, 40), (80, 80)] {
+        let mut traffic =
+            Scene { round_trip: Duration::from_millis(round_trip_ms), ..NEAR }.begin();
+        let nodes = traffic.world.nodes.keys().copied().collect();
+        traffic.set_handicap(Handicap::SlowDisk(disk_factor), nodes);
+        traffic.put_steadily_for(ADAPTATION, 16, 8 << 10);
+        assert!(traffic.world.automatic_handovers == 0, "the leader moves in vain");
+    }
+}
+
 /// All machines become far, while gossip is too slow to tell the leader.
 pub(crate) fn a_leader_does_not_trust_old_reports() {
     let mut traffic = NEAR.begin();

@@ -35,13 +35,9 @@ impl Proposer {
                 shared.handover_policy.on_slower_than_leader(now);
             }
         }
-        let vote_times = phase.unloaded_vote_times(shared);
-        let write_time = shared.candidates.update(
-            shared.config.me,
-            &vote_times,
-            &shared.probes,
-            &shared.cluster,
-        );
+        let votes = phase.vote_medians(shared);
+        let write_time =
+            shared.candidates.update(shared.config.me, &votes, &shared.probes, &shared.cluster);
         phase.as_leading_mut()?.hand_over_if_slow(shared, now, write_time)
     }
 

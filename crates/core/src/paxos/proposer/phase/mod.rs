@@ -32,7 +32,7 @@ pub(super) use self::leading::{Leading, Pipeline};
 use self::pre_voting::PreVoting;
 use self::preparing::Preparing;
 use self::transition::Transition;
-use super::shared::{Admission, LoadDelay, Shared};
+use super::shared::{Admission, LoadDelay, Shared, VoteMedians};
 use super::{Effect, ProposerSettings};
 use crate::paxos::machines::CallRefusal;
 use crate::paxos::message::{Outbound, RejectReason, ToAcceptor};
@@ -98,9 +98,10 @@ impl Phase {
         self.as_leading().map(|leading| leading.vote_times(shared)).unwrap_or_default()
     }
 
-    /// Like [`Self::vote_times`], without the time that the writes have waited in the links.
-    pub(super) fn unloaded_vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
-        self.as_leading().map(|leading| leading.unloaded_vote_times(shared)).unwrap_or_default()
+    /// Returns [`Self::vote_times`], with the time that the writes can have waited in the links.
+    pub(super) fn vote_medians(&self, shared: &Shared) -> VoteMedians {
+        let link_delay = self.as_leading().map(Leading::link_delay).unwrap_or_default();
+        VoteMedians { times: self.vote_times(shared), link_delay }
     }
 
     /// Returns the delay that this proposer's own load can explain. Only a leader has load.

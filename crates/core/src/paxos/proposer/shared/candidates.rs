@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::report::Report;
 use super::write_time::{Measurements, Outlook, is_clearly_faster};
-use super::{Cluster, Probes};
+use super::{Cluster, Probes, VoteMedians};
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Instant, NodeId, ProposerId};
 
@@ -69,14 +69,13 @@ impl Candidates {
         self.reports.get(&proposer).is_some_and(|report| report.check == self.own_check)
     }
 
-    /// Updates the report of this proposer, `me`, and the estimates. `vote_times` says how long
-    /// after its request the leader gets each acceptor's vote, and is empty on a follower.
+    /// Updates the report of this proposer, `me`, and the estimates.
     ///
     /// Returns an optimistic estimate of the time of a write while this proposer leads.
     pub(crate) fn update(
         &mut self,
         me: ProposerId,
-        vote_times: &BTreeMap<AcceptorId, Duration>,
+        votes: &VoteMedians,
         probes: &Probes,
         cluster: &Cluster,
     ) -> Option<Duration> {
@@ -87,11 +86,7 @@ impl Candidates {
             stall: probes.own_stall().saturating_sub(HEALTHY_STALL_MAX),
             round_trips: probes.round_trips(cluster),
         };
-        let disk_time = |(acceptor, vote_time): (&AcceptorId, &Duration)| {
-            Some((*acceptor, vote_time.saturating_sub(current.round_trips.get(acceptor)?.usual)))
-        };
-        let vote_times = vote_times.iter().filter(|_| !planted(Bug::IgnoreLeadersDisk));
-        let disk_times = &vote_times.filter_map(disk_time).collect();
+        let disk_times = &votes.disk_times(&current, cluster);
         if current.differs_from(&self.own_report) {
             self.own_report = current;
         }

@@ -7,6 +7,7 @@
 
 mod candidates;
 mod cluster;
+mod disk_times;
 mod distance;
 mod file;
 mod handover_policy;
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use self::candidates::Candidates;
 pub(crate) use self::cluster::Cluster;
+pub(crate) use self::disk_times::VoteMedians;
 use self::distance::AcceptorDistances;
 use self::file::ConfigFile;
 use self::handover_policy::HandoverPolicy;

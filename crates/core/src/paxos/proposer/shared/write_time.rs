@@ -29,7 +29,7 @@ const UNREACHABLE: Duration = Duration::from_secs(3600);
 pub(super) struct Measurements<'a> {
     /// The reports of the proposers that may lead.
     pub(super) reports: &'a BTreeMap<ProposerId, Report>,
-    /// How long each acceptor needs to store a vote. Only a leader knows that, so it may be empty.
+    /// How long each acceptor needs to store a vote. Only a leader knows that.
     pub(super) disk_times: &'a BTreeMap<AcceptorId, Duration>,
     /// How many votes choose a value.
     pub(super) quorum: usize,
@@ -102,12 +102,8 @@ impl Measurements<'_> {
             + nth_smallest(votes.collect(), self.quorum)
     }
 
-    /// Returns how long `acceptor` needs to store a vote. The leader does not time the votes of
-    /// spares, so a disk without measurements counts as the slowest measured one. Otherwise, among
-    /// equally slow disks, the leader would always seem to have the worst.
     fn disk_time(self, acceptor: AcceptorId) -> Duration {
-        let slowest = || self.disk_times.values().max().filter(|_| !planted(Bug::TrustUntimedDisk));
-        self.disk_times.get(&acceptor).or_else(slowest).copied().unwrap_or_default()
+        self.disk_times.get(&acceptor).copied().unwrap_or_default()
     }
 }
 

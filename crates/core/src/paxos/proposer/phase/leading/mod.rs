@@ -236,9 +236,9 @@ impl Leading {
         self.vote_times.medians(&shared.cluster)
     }
 
-    /// Like [`Self::vote_times`], without the time that the writes have waited in the links.
-    pub(super) fn unloaded_vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
-        self.vote_times.medians_without_load(&shared.cluster)
+    /// Returns how long the timed writes can have waited in the links to other machines.
+    pub(super) fn link_delay(&self) -> Duration {
+        self.vote_times.link_delay()
     }
 
     pub(super) fn check_invariants(&self, shared: &Shared) {

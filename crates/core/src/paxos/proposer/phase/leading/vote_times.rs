@@ -62,16 +62,9 @@ impl VoteTimes {
         cluster.connected_acceptors().filter_map(median).collect()
     }
 
-    /// Like [`Self::medians`], without the time that the leader's own writes can have waited in the
-    /// links to other machines. That time would follow the leadership, but looks like a slow disk.
-    pub(super) fn medians_without_load(&self, cluster: &Cluster) -> BTreeMap<AcceptorId, Duration> {
-        let [link_delay] = self.link_delays.percentiles([50]).unwrap_or_default();
-        let mut medians = self.medians(cluster);
-        for (acceptor, median) in &mut medians {
-            if !cluster.peers().near.contains(&acceptor.node()) {
-                *median = median.saturating_sub(link_delay);
-            }
-        }
-        medians
+    /// Returns how long the timed slots can usually have waited in the links to other machines.
+    pub(super) fn link_delay(&self) -> Duration {
+        let [median] = self.link_delays.percentiles([50]).unwrap_or_default();
+        median
     }
 }
