@@ -20,7 +20,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +67,12 @@ class Machine:
         """The CPU time that the process has used."""
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(") ", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def warm_page_cache(self) -> None:
+        """Reads the learner's files, because the learner writes them past the page cache."""
+        for path in Path(f"/proc/{self.process.pid}/cwd/data/learner1").glob("*/*"):
+            with suppress(FileNotFoundError):
+                path.read_bytes()
 
     def peak_mib(self) -> float:
         """The most memory that the process has had."""
@@ -137,6 +143,7 @@ def measure(paxosd: str, events: int) -> str:
     with running(paxosd) as machine:
         append(machine, events)
         cpu_us = machine.cpu_s() / events * 1e6
+        machine.warm_page_cache()
         names = random.Random(1).choices(range(events // EVENTS_PER_NAME), k=READS)
         deadline = time.monotonic() + READING_S
         reads = [read(machine, name_of(it)) for it in names if time.monotonic() < deadline]

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::{Mark, StoredEntry, ValueFile};
 use crate::paxos::journal::{Frame, Generation, JournalError, Position, StorageError};
 use crate::paxos::scrub::FileId;
-use crate::types::Slot;
 use crate::types::planted::{Bug, planted};
+use crate::types::{Index, Slot};
 
 /// Read access to the files of a log, which works while the learner continues to write.
 pub trait LogReader {
@@ -58,6 +58,22 @@ pub trait LogReader {
     fn scan(
         &self,
         mark: Mark,
+        visit: impl FnMut(StoredEntry) -> bool,
+    ) -> Result<Vec<Mark>, JournalError> {
+        self.scan_for_index(mark, Index::ZERO, visit)
+    }
+
+    /// Scans like [`LogReader::scan`], but may leave out entries whose values all lie before the
+    /// list index `wanted`. A visitor would have to decode an entry to find that out, whereas the
+    /// scan sees it from the first index of the next entry.
+    ///
+    /// # Errors
+    /// When a batch cannot be read, is damaged or was deleted, or when a slot is missing.
+    #[doc(hidden)]
+    fn scan_for_index(
+        &self,
+        mark: Mark,
+        wanted: Index,
         mut visit: impl FnMut(StoredEntry) -> bool,
     ) -> Result<Vec<Mark>, JournalError> {
         let mut position = mark.position;
@@ -105,10 +121,11 @@ pub trait LogReader {
                 marks.push(Mark { slot: *slot, index: *first_index, position });
                 last_read = position.generation;
             }
-            for entry in entries {
+            while let Some(entry) = entries.next() {
                 // A value file omits the slots without values, so gaps in it are normal.
                 expected_slot = (!is_value_file).then(|| entry.slot.next());
-                if entry.slot >= mark.slot && !visit(entry) {
+                let is_passed = entries.peek().is_some_and(|next| next.first_index <= wanted);
+                if entry.slot >= mark.slot && !is_passed && !visit(entry) {
                     return Ok(marks);
                 }
             }

@@ -32,7 +32,7 @@ impl LearnerHandle {
                 ValueSource::Disk(mark, until) => {
                     let read = self.read_log_blocking(mark, move |learner| {
                         let mut bytes = 0;
-                        learner.scan_values(mark, |entry| {
+                        learner.scan_values(mark, from, |entry| {
                             found.add(&entry);
                             bytes += if found.entries.is_empty() { 0 } else { entry.batch.len() };
                             found.last_index.next() < until && bytes < LOG_BYTES_PER_CALL_MAX

@@ -23,7 +23,6 @@ use paxosd_core::kv::Named;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
 use paxosd_core::types::Index;
-use paxosd_storage::scan;
 
 pub use self::backwards::EarlierEvents;
 use self::newest::NewestValuesSearch;
@@ -184,7 +183,7 @@ impl LearnerHandle {
         let mut rest = text.clone();
         let read = self.read_log_blocking(mark, move |learner| {
             let mut piece = Vec::new();
-            learner.scan_values(mark, |entry| {
+            learner.scan_values(mark, rest.rest().0, |entry| {
                 rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
             })?;
             Ok((share.attach_to_piece(piece), rest))
@@ -237,14 +236,15 @@ impl LearnerHandle {
     }
 
     /// Calls `visit` for each log entry from the position `mark` on, until `visit` returns `false`.
-    /// Tells the learner the positions seen on the way, so that later scans can start there.
-    /// Blocks.
+    /// Entries before the value at `wanted` may be left out. Tells the learner the positions seen
+    /// on the way, so that later scans can start there. Blocks.
     fn scan_values(
         &self,
         mark: Mark,
+        wanted: Index,
         visit: impl FnMut(StoredEntry) -> bool,
     ) -> Result<(), JournalError> {
-        self.report_passed_marks(scan(&self.reader, mark, visit)?);
+        self.report_passed_marks(self.reader.scan_for_index(mark, wanted, visit)?);
         Ok(())
     }
 
@@ -348,7 +348,7 @@ mod tests {
     use paxosd_core::paxos::log_file::{LogFile, Marks};
     use paxosd_core::paxos::state_machine::Outcome;
     use paxosd_core::types::{CommandId, NodeId, Role, Sequence, SessionId, Slot};
-    use paxosd_storage::{Directory, Identity, Reader};
+    use paxosd_storage::{Directory, Identity, Reader, scan};
     use tempfile::TempDir;
     use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -488,6 +488,19 @@ mod tests {
         learner.progress.update(|log| log.start.cut.slot = Slot::FIRST);
 
         assert_eq!(outcome(9).await, Outcome::Unknown);
+    }
+
+    #[test]
+    fn a_scan_for_an_index_leaves_out_earlier_entries_of_its_batch() {
+        let TestLog { reader, marks, dir: _dir } = write_log(&vec![Bytes::from_static(b"0"); 12]);
+        let mut seen = Vec::new();
+        let scanned = reader.scan_for_index(marks[0], Index::new(5), |entry| {
+            seen.push(entry.first_index.get());
+            entry.slot < Slot::new(7)
+        });
+        assert_eq!(scanned.unwrap(), marks[..3]);
+        // Only the next batch shows that the last entry of a batch ends before the index.
+        assert_eq!(seen, [3, 5, 6, 7]);
     }
 
     #[test]

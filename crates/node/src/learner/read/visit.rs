@@ -70,11 +70,16 @@ impl LearnerHandle {
                 ValueSource::Disk(mark, until) => DiskPlace { index: from, mark, until },
             };
             let mark = first.mark;
-            let mut jumps = Vec::new();
+            let mut jumps: Vec<DiskPlace> = Vec::new();
             for index in visitor.expected_jumps() {
                 let ValueSource::Disk(mark, until) = self.locate(index, until).await? else {
                     break;
                 };
+                // After a restart, a file has only one mark. The first scan adds more, so locate
+                // this value again afterwards, instead of scanning the file once for each jump.
+                if mark == jumps.last().unwrap_or(&first).mark {
+                    break;
+                }
                 jumps.push(DiskPlace { index, mark, until });
             }
             let scan = self.run_blocking_read(move |learner| {
@@ -113,7 +118,7 @@ impl LearnerHandle {
         visitor: &mut impl EntryVisitor,
     ) -> Result<bool, JournalError> {
         let mut wants_more = true;
-        self.scan_values(place.mark, |entry| {
+        self.scan_values(place.mark, place.index, |entry| {
             wants_more = visitor.visit(&entry) && visitor.next_index() < place.until;
             wants_more
         })?;
