@@ -192,6 +192,10 @@ log:
   level: info                   # off, error, warn, info, debug or trace
   format: text                  # (restart) text or json
 
+# Which calls are logged because they are slow. Earlier releases reject this section.
+# slow_calls:
+  # threshold_ms: 300           # a call that takes longer is logged; 0 logs none
+
 # The protocol events that /view-logs shows.
 events:
   ring: 10000                   # how many of the newest events are kept

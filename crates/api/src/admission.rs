@@ -36,7 +36,7 @@ pub(super) const USERS_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Receives a new `Guard`, a snapshot of the access rules, whenever the tokens, certificates or
 /// users change.
-type GuardReceiver = watch::Receiver<Arc<Guard>>;
+pub(super) type GuardReceiver = watch::Receiver<Arc<Guard>>;
 
 /// How a call detects that its user was revoked. The check is needed because this node's copy of
 /// the user table may be out of date.
@@ -105,6 +105,9 @@ pub(super) async fn admit(
         // another node is trusted to name a user. Any other caller is marked as not checked against
         // the user table.
         admission.is_unchecked = admission.caller != Caller::Node;
+    } else if matches!(endpoint, Endpoint::Top | Endpoint::OwnLoad) {
+        // These reports work without a quorum, but show the names of keys and users.
+        admission.is_unchecked = was_user_check_skipped(shared, route, &admission, request);
     }
     refuse_if_user_check_skipped(shared, &admission)?;
     if needs == ADMINISTER && admission.caller != Caller::Anybody {
@@ -138,7 +141,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
         | E::Backup | E::Events => RevocationCheck::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
-        | E::UsersSupport | E::StoreSummary | E::TakeEpoch
+        | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad
         | E::Etcd(
             Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
         ) => RevocationCheck::LocalCopy,

@@ -137,7 +137,12 @@ fn audit_object_in_uri(uri: &Uri) -> Option<String> {
         .or_else(|| after("/users/").map(|user| format!("user {user}")))
 }
 
-fn audit_origin_of<B>(endpoint: Endpoint, caller: Caller, request: &Request<B>) -> Origin {
+/// Returns who has made `request`, and by which route.
+pub(super) fn audit_origin_of<B>(
+    endpoint: Endpoint,
+    caller: Caller,
+    request: &Request<B>,
+) -> Origin {
     let address = called_from().map(|address| address.to_canonical());
     Origin {
         caller,

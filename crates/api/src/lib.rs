@@ -47,6 +47,7 @@ mod misdirected;
 mod openapi;
 mod options;
 pub mod page;
+mod password_login;
 mod ports;
 mod release;
 mod request;
@@ -57,6 +58,7 @@ pub mod root_password;
 mod routes;
 mod separate;
 mod services;
+mod top;
 mod users;
 
 use std::sync::Arc;

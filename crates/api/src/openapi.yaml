@@ -301,6 +301,68 @@ paths:
                   is_full: {type: boolean}
                   count: {type: [integer, "null"]}
                   leases: {type: [integer, "null"]}
+                  list_values: {type: [integer, "null"]}
+                  log_bytes: {type: [integer, "null"]}
+        default: {$ref: "#/components/responses/Problem"}
+  /top:
+    get:
+      operationId: getTop
+      summary: The load of the whole cluster, by caller and by folder
+      tags: [keys]
+      parameters:
+        - name: prefix
+          in: query
+          description: Only this folder. It ends with a slash.
+          schema: {type: string, pattern: "^(.*/)?$"}
+        - {name: caller, in: query, description: Only this name or address., schema: {type: string}}
+        - name: sort
+          in: query
+          schema: {type: string, enum: [calls, writes, reads, bytes, watches, size], default: calls}
+        - name: limit
+          in: query
+          description: The rows of each list. One more row has the rest.
+          schema: {type: integer, minimum: 1, maximum: 200, default: 20}
+      responses:
+        "200":
+          description: The report.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [prefix, seconds, nodes, missing_nodes, is_estimate, total, callers, prefixes]
+                properties:
+                  prefix: {type: string}
+                  caller: {type: [string, "null"]}
+                  seconds: {type: number}
+                  nodes: {$ref: "#/components/schemas/Count"}
+                  missing_nodes: {type: array, items: {type: string}}
+                  is_estimate: {type: boolean}
+                  total: {$ref: "#/components/schemas/Load"}
+                  callers:
+                    type: array
+                    items:
+                      allOf:
+                        - $ref: "#/components/schemas/Load"
+                        - properties: {name: {type: [string, "null"]}}
+                  prefixes:
+                    type: array
+                    items:
+                      allOf:
+                        - $ref: "#/components/schemas/Load"
+                        - properties:
+                            name: {type: string}
+                            kind: {type: string, enum: [folder, keys, list, leases, other]}
+                            keys: {type: [integer, "null"]}
+                            bytes: {type: [integer, "null"]}
+                  store:
+                    type: [object, "null"]
+                    properties:
+                      keys: {$ref: "#/components/schemas/Count"}
+                      bytes: {$ref: "#/components/schemas/Count"}
+                      bytes_max: {$ref: "#/components/schemas/Count"}
+                      history_bytes: {$ref: "#/components/schemas/Count"}
+                      list_values: {type: [integer, "null"]}
+                      log_bytes: {type: [integer, "null"]}
         default: {$ref: "#/components/responses/Problem"}
   /store/locks:
     get:
@@ -344,6 +406,10 @@ paths:
       parameters:
         - $ref: "#/components/parameters/prefix"
         - $ref: "#/components/parameters/limit"
+        - name: folders
+          in: query
+          description: List only folders, and sum up the other keys in `direct`.
+          schema: {type: boolean, default: false}
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/timeout"
       responses:
@@ -361,16 +427,8 @@ paths:
                   leases: {$ref: "#/components/schemas/Count"}
                   lease_bytes: {$ref: "#/components/schemas/Count"}
                   has_more: {type: boolean}
-                  largest:
-                    type: array
-                    items:
-                      type: object
-                      required: [count, bytes]
-                      properties:
-                        name: {type: string}
-                        name_base64: {$ref: "#/components/schemas/Base64"}
-                        count: {$ref: "#/components/schemas/Count"}
-                        bytes: {$ref: "#/components/schemas/Count"}
+                  largest: {type: array, items: {$ref: "#/components/schemas/Share"}}
+                  direct: {$ref: "#/components/schemas/Share"}
         default: {$ref: "#/components/responses/Problem"}
   /store/history:
     get:
@@ -1106,6 +1164,14 @@ paths:
                         severity: {type: string}
                         text: {type: string}
                         advice: {type: string}
+                  lists:
+                    type: object
+                    description: The size of each learner's list, by the name of the learner.
+                    additionalProperties:
+                      type: object
+                      properties:
+                        values: {$ref: "#/components/schemas/Count"}
+                        log_bytes: {$ref: "#/components/schemas/Count"}
         default: {$ref: "#/components/responses/Problem"}
   /cluster/events:
     get:
@@ -1374,6 +1440,24 @@ components:
             required: [code, message]
             properties: {code: {type: integer}, message: {type: string}}
   schemas:
+    Load:
+      type: object
+      required: [writes_per_s, reads_per_s, written_bytes_per_s, read_bytes_per_s, watches, streams]
+      properties:
+        writes_per_s: {type: number}
+        reads_per_s: {type: number}
+        written_bytes_per_s: {type: number}
+        read_bytes_per_s: {type: number}
+        watches: {$ref: "#/components/schemas/Count"}
+        streams: {$ref: "#/components/schemas/Count"}
+    Share:
+      type: object
+      required: [count, bytes]
+      properties:
+        name: {type: string}
+        name_base64: {$ref: "#/components/schemas/Base64"}
+        count: {$ref: "#/components/schemas/Count"}
+        bytes: {$ref: "#/components/schemas/Count"}
     Count: {type: integer, format: int64, minimum: 0}
     Base64: {type: string, contentEncoding: base64}
     Names: {type: array, items: {type: string}}

@@ -29,11 +29,12 @@ use super::cors::ListedOrigin;
 use super::files::Port;
 use super::listeners::{BindAddress, ListenerTarget, Listeners};
 use super::machine::{MachinePort, NodeServices, OtherRoles, PortAudience};
+use super::password_login::BasicCredentials;
 use super::response::{HttpResult, status_for_metrics};
 use super::routes::{ADMINISTER, Endpoint, MONITOR_ROUTES, RouteTarget, api_routes, build_router};
 use super::separate::PortAccessRules;
 use super::services::Services;
-use super::{App, etcd, event_source, files, misdirected, release, revocation};
+use super::{App, etcd, event_source, files, misdirected, release, revocation, top};
 
 /// How long an idle connection stays open. A request that arrives while the server closes the
 /// connection gets no response, so callers and proxies must close first. nginx and most load
@@ -174,9 +175,9 @@ fn port_limits(shared: &Shared, port: Port) -> ServerLimits {
 /// Returns whether a call is served even when its caller has reached the port's connection limit.
 /// This applies to health probes, to the calls of `paxosd why`, and to administrative calls.
 fn is_exempt_from_connection_limit(needs: Needs, endpoint: Endpoint, query: Query<'_>) -> bool {
-    use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, ViewLogs};
+    use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, Top, ViewLogs};
     needs == ADMINISTER
-        || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members)
+        || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members | Top)
         || endpoint == Endpoint::Etcd(Rpc::HealthCheck)
         || endpoint == ViewLogs && query.get("follow").is_none()
 }
@@ -308,7 +309,14 @@ impl PortService {
         if is_etcd {
             etcd::normalize_token(request.headers_mut());
         }
-        let admission = match admit(&self.shared, guard_receiver, route, &mut request).await {
+        let admitted = if let Some(logins) = &self.services.password_logins
+            && let Some(credentials) = BasicCredentials::of(request.headers())
+        {
+            Box::pin(logins.admit(credentials, guard_receiver, route, &mut request)).await
+        } else {
+            admit(&self.shared, guard_receiver, route, &mut request).await
+        };
+        let admission = match admitted {
             Ok(admission) => admission,
             Err(denial) if endpoint == Endpoint::Etcd(Rpc::Range) => {
                 let refusal = self.services.etcd().refuse_range(request.headers(), &denial);
@@ -336,8 +344,10 @@ impl PortService {
         let format = is_etcd.then(|| etcd::Format::of(request.headers()));
         let audits_writes = || self.shared.config().api.audit_writes;
         let audited = AuditedCall::begin(route, &admission, &request, audits_writes);
+        let meter =
+            top::begin_forwarded_read(&self.shared, &audited.origin, endpoint, request.uri());
         let call = self.services.call(endpoint, param, self.write_path, &admission, request);
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             biased;
             result = Origin::within(Some(audited.origin.clone()), call) => result,
             () = revocation::until_revoked_call_must_abort(guard_receiver, &admission) => {
@@ -346,6 +356,9 @@ impl PortService {
                     .ok_or_else(|| revocation::revoked_call_error(&audited.origin.method))
             }
         };
+        if let (Some(mut meter), Ok(response)) = (meter, &mut result) {
+            top::count_response(&mut meter, response);
+        }
         // Check a read again, because authentication may have been enabled while it ran. A write is
         // not checked again, because it may have been applied.
         let is_read = needs == Needs::Node || audited.origin.method.is_safe();

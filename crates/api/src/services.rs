@@ -20,8 +20,10 @@ use super::etcd::EtcdService;
 use super::kv::{KvService, StoreService, caller};
 use super::list::{ListService, ValuesService, recheck_permissions_while_sending};
 use super::manual::BallotService;
+use super::password_login::PasswordLogins;
 use super::response::HttpResult;
 use super::routes::Endpoint;
+use super::top::TopService;
 use super::users::{self, UsersService};
 use super::{App, admin, conditions, etcd, manual, openapi, page};
 
@@ -47,6 +49,10 @@ pub(super) struct Services {
     etcd: Option<Arc<EtcdService>>,
     /// Serves `/users`, on a client node.
     users: Option<UsersService>,
+    /// Logs browsers in with their passwords, on a client node.
+    pub(super) password_logins: Option<PasswordLogins>,
+    /// Serves `/top`, on a client node.
+    top: Option<TopService>,
     /// Gives handlers direct access to this node's learner, if the node is one.
     learner: Option<LocalLearner>,
     /// Serves reads of the list of values, on a learner.
@@ -70,6 +76,7 @@ impl Services {
         let mut kv = None;
         let mut etcd = None;
         let mut users = None;
+        let mut top = None;
         if let Some(gateway) = &roles.gateway {
             let learners = LearnerClient::new(node(), gateway.clone());
             let client = ListClient::new(node(), gateway.clone());
@@ -84,6 +91,7 @@ impl Services {
                     kv: client.clone(),
                     learners: learners.clone(),
                 });
+                top = Some(TopService::new(node(), learners.clone()));
                 users = Some(UsersService::new(node(), client.clone()));
                 super::root_password::start(&shared, UsersService::new(node(), client.clone()));
                 etcd = Some(Arc::new(EtcdService::new(node(), client, gossip.clone())));
@@ -118,6 +126,7 @@ impl Services {
                 ArchiveService::new(settings(), streams(), clock, shared.metrics.clone(), learner)
             }),
             admin: AdminService::new(node(), roles, gossip),
+            password_logins: etcd.clone().map(|etcd| PasswordLogins::new(node(), etcd)),
             shared,
             inbound_links: inbound,
             cluster_surveys: live,
@@ -125,6 +134,7 @@ impl Services {
             kv,
             etcd,
             users,
+            top,
             learner,
         }
     }
@@ -327,6 +337,12 @@ impl Services {
                 Box::pin(expect_role_service(self.kv.as_ref()).overview(overview, scope, request))
             }
             Endpoint::Caller => Box::pin(ready(Ok(caller(admission)))),
+            Endpoint::Top => Box::pin(async move {
+                expect_role_service(self.top.as_ref()).cluster_load(request.uri()).await
+            }),
+            Endpoint::OwnLoad => {
+                Box::pin(ready(expect_role_service(self.top.as_ref()).own_load(request.uri())))
+            }
             Endpoint::KeyEvents => Box::pin(async move {
                 expect_role_service(self.kv.as_ref()).watch_key_changes(scope, &request).await
             }),

@@ -72,8 +72,8 @@ pub use ports::NodeEndpoint;
 pub use rules::dns_label_error;
 pub use schema::{
     Acceptor, Api, Backup, Callers, Client, Cluster, Config, Election, Etcd, Events, Gossip,
-    Journal, Keys, Leader, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls,
-    TlsMode, Txn,
+    Journal, Keys, Leader, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer,
+    SlowCalls, Tls, TlsMode, Txn,
 };
 use serde_yaml::Value;
 use source::SourceText;

@@ -460,6 +460,15 @@ section! {
 }
 
 section! {
+    /// Which calls a node logs because they are slow.
+    #[non_exhaustive]
+    SlowCalls {
+        /// A call that takes longer than this many milliseconds is logged. 0 logs none.
+        threshold_ms: u64 = 300, [0..=3_600_000], now;
+    }
+}
+
+section! {
     /// The archive that `paxosd archive run` writes.
     #[non_exhaustive]
     Backup {
@@ -664,6 +673,9 @@ pub struct Config {
     /// Which proposer leads.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leader: Leader,
+    /// Which calls a node logs because they are slow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub slow_calls: SlowCalls,
     /// How the leader proposes writes.
     #[serde(default)]
     pub proposer: Proposer,
@@ -746,6 +758,7 @@ pub(super) const SECTIONS: &[(&str, SettingKinds)] = &[
     ("api", Api::SETTINGS),
     ("tls", Tls::SETTINGS),
     ("log", Log::SETTINGS),
+    ("slow_calls", SlowCalls::SETTINGS),
     ("events", Events::SETTINGS),
     ("backup", Backup::SETTINGS),
     ("txn", Txn::SETTINGS),

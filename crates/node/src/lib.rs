@@ -12,6 +12,8 @@ pub mod accepted_copy;
 pub mod acceptor;
 pub mod access;
 #[doc(hidden)]
+pub mod activity;
+#[doc(hidden)]
 pub mod advertised;
 mod archive_reports;
 #[doc(hidden)]

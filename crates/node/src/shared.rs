@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::access::Access;
+use super::activity::Activity;
 use super::breaks::Break;
 use super::clock::Clock;
 use super::disk::Disk;
@@ -66,6 +67,9 @@ pub struct Shared {
     pub ring: Ring,
     /// The metrics.
     pub metrics: Metrics,
+    /// What this node's callers do, for `paxosd top`.
+    #[doc(hidden)]
+    pub activity: Activity,
     /// The other nodes.
     pub peers: Peers,
     /// The links to the other nodes.

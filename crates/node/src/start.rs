@@ -154,6 +154,7 @@ impl PreparedNode {
             stop,
             tracker,
             failed,
+            activity: super::activity::Activity::new(std::time::Instant::now()),
             disk: Disk::default(),
             ports: Ports::default(),
             join_marker: OnceLock::new(),
@@ -217,6 +218,9 @@ impl PreparedNode {
         super::archive_reports::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
         super::slowness::start(&shared);
+        if roles.gateway.is_some() {
+            super::activity::start(&shared);
+        }
         let serving = TaskTracker::new();
         let span = Span::current();
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, link_event_task: watcher })

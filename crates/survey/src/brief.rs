@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use paxosd_http::link::DuplicateProcess;
 use serde::{Deserialize, Serialize};
 
-use super::capacity::Capacity;
+use super::capacity::{Capacity, ListSize};
 use super::cluster::{Archived, Destination};
 use super::files::FileReport;
 use super::limits::Used;
@@ -73,6 +73,9 @@ pub struct Brief {
     pub trimmed_slot: Option<u64>,
     pub delivered_index: Option<u64>,
     pub oldest_index: Option<u64>,
+    /// The size of a learner's list. Older learners do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub list: Option<ListSize>,
     pub in_flight: Option<u64>,
     /// The highest format version that the node's binary supports. The first release does not send
     /// it.

@@ -64,6 +64,17 @@ pub struct KeyStore {
     pub is_full: bool,
 }
 
+/// The size of the list of values, as one learner has it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListSize {
+    /// How many values the learner keeps. Indices that a restore has skipped do not count.
+    pub values: u64,
+    /// The size of the learner's log on disk. The log has these values, and recent writes of keys.
+    pub log_bytes: u64,
+}
+
 /// The file system with the directory of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -45,6 +45,8 @@ mod sample;
 pub mod slowness;
 mod surveyor;
 mod table;
+#[doc(hidden)]
+pub mod top;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ask::{NodeReport, NodeState, QueriedNode, QueryFailure, query_node};
+use super::capacity::ListSize;
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{ClusterView, Findings, Kind};
 use super::members::{count_members, mark_members};
@@ -78,6 +79,12 @@ impl Surveyor {
         }
         cluster.findings.sort_by_key(|finding| finding.severity);
         cluster
+    }
+
+    /// Returns the size of each learner's list in the last survey, by the name of the learner.
+    pub(super) fn list_sizes(&self) -> BTreeMap<&str, ListSize> {
+        let states = self.previous_reports.values().map(|report| &report.state);
+        states.filter_map(|state| Some((state.name.as_str(), state.list?))).collect()
     }
 
     /// Queries all nodes again with a longer timeout if a slow network may explain the missing

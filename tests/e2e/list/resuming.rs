@@ -44,6 +44,19 @@ fn both_streams_pass_the_gap_of_a_restore_and_refuse_a_position_inside_it() {
 }
 
 #[test]
+fn the_indices_that_a_restore_has_skipped_do_not_count_as_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    back_up_one_event(&backup);
+    let new = restore(&backup, &["--skip-to", "5000"]);
+    append(&new, &["new"]);
+
+    assert_eq!(new.number("learner1", "learned_values_count"), Some(2));
+    let report = new.client(1).get("/cluster?fresh=true").unwrap().json;
+    assert_eq!(report["lists"]["learner1"]["values"], 2, "{report}");
+}
+
+#[test]
 fn a_cursor_of_a_stream_notices_a_loss_without_a_gap_and_is_told_where_to_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup");

@@ -6,3 +6,4 @@ mod cluster_status;
 mod diagnosis;
 mod long_operation;
 mod slowness;
+mod top;

@@ -17,7 +17,7 @@ use paxosd_node::acceptor::AcceptorState;
 use paxosd_node::capacity::capacity;
 use paxosd_node::client::log_demands_users;
 use paxosd_node::client::problem::stopping;
-use paxosd_node::learner::{Origin, Wanted};
+use paxosd_node::learner::{LearnerHandle, Origin, Wanted};
 use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
 use paxosd_node::proposer::{file, format};
@@ -319,6 +319,7 @@ impl AdminService {
                     delivered_slot: Some(status.delivered_slot.get()),
                     delivered_index: Some(status.delivered_index.get()),
                     oldest_index: Some(status.oldest_index.get()),
+                    list: self.roles.learner.as_ref().map(LearnerHandle::list_size),
                     not_serving_because,
                     is_stranded,
                     join_marker: self

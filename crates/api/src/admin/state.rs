@@ -145,13 +145,14 @@ impl AdminService {
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
         let values: Vec<_> = newest.iter().filter_map(raw_json).collect();
         let keys: Vec<_> = newest.iter().map(|value| KeyField::split(&value.value).0).collect();
-        let fault = self.roles.learner.as_ref().and_then(|learner| learner.fault.borrow().clone());
+        let learner = self.roles.learner.as_ref()?;
+        let fault = learner.fault.borrow().clone();
         let directory = self.shared.peers.directory();
         let clients = directory.borrow().with_role(Role::Client).count();
         let state = RawJsonFields::of(json!({
             "id": self.shared.me.id.get(),
             "role": Role::Learner.as_str(),
-            "learned_values_count": status.delivered_index.get(),
+            "learned_values_count": learner.values_through(status.delivered_index),
             "clients_count": clients,
             "known_nodes_count": self.known_node_count(),
             "current_leader": self.shared.leader_node().map(NodeId::get),

@@ -1,21 +1,63 @@
 //! Serves etcd's `Authenticate` and `AuthStatus`.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use paxosd_core::kv::Refusal;
-use paxosd_core::kv::users::Credential;
+use paxosd_core::kv::users::{Credential, Table};
 use paxosd_core::types::Revision;
 use paxosd_etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use paxosd_etcd::{Code, Error};
-use paxosd_http::access::{LOGIN_PREFIX, Users, hash};
+use paxosd_http::access::{Admission, LOGIN_PREFIX, Users, hash};
 use paxosd_node::audit::Origin;
 use paxosd_node::client::confirm_users;
 use uuid::Uuid;
 
-use super::EtcdCall;
 use super::object::describe_user_or_role;
+use super::{EtcdCall, EtcdService};
 use crate::admission::USERS_REFRESH_TIMEOUT;
+
+impl EtcdService {
+    /// Does what `Authenticate` does, for a caller of another route. Returns the token.
+    pub(crate) async fn log_in(
+        self: &Arc<Self>,
+        name: String,
+        password: String,
+    ) -> Result<String, Error> {
+        // A login does not depend on the permissions of its caller.
+        let caller = Admission::of_node();
+        let call = EtcdCall { service: self.clone(), caller, single_write_options: None };
+        Ok(call.authenticate(AuthenticateRequest { name, password }).await?.token)
+    }
+
+    /// Checks `password` against this node's copy of the user table. Returns the generation of the
+    /// user, or `None` if the name or the password is wrong.
+    pub(crate) async fn user_with_password(
+        &self,
+        name: &str,
+        password: &str,
+    ) -> Result<Option<u64>, Error> {
+        let guard = self.shared.access.guard();
+        self.check_password(guard.table(), name, password).await
+    }
+
+    /// Like [`Self::user_with_password`], with the users in `table`.
+    async fn check_password(
+        &self,
+        table: Option<&Table>,
+        name: &str,
+        password: &str,
+    ) -> Result<Option<u64>, Error> {
+        let user = table.and_then(|table| table.users.get(name));
+        let stored = match user.map(|user| &user.credential) {
+            Some(Credential::Password(stored)) => stored.clone(),
+            Some(_) | None => Bytes::new(),
+        };
+        let is_correct = self.passwords.is_correct(name, password, stored).await?;
+        Ok(user.filter(|_| is_correct).map(|user| user.generation))
+    }
+}
 
 impl EtcdCall {
     /// Handles `Authenticate`: checks a name and password, and returns a token for later calls.
@@ -89,15 +131,10 @@ impl EtcdCall {
         users: &Users,
         AuthenticateRequest { name, password }: &AuthenticateRequest,
     ) -> Result<Option<String>, Error> {
-        let user = users.replica().table().and_then(|table| table.users.get(name));
-        let stored = match user.map(|user| &user.credential) {
-            Some(Credential::Password(stored)) => stored.clone(),
-            Some(_) | None => Bytes::new(),
-        };
-        let is_correct = self.service.passwords.is_correct(name, password, stored).await?;
-        let Some(user) = user.filter(|_| is_correct) else { return Ok(None) };
+        let generation = self.service.check_password(users.replica().table(), name, password);
+        let Some(generation) = generation.await? else { return Ok(None) };
         let token = format!("{LOGIN_PREFIX}{}", Uuid::new_v4().simple());
-        let login = self.service.kv.add_login(hash(token.as_bytes()), user.generation).await?;
+        let login = self.service.kv.add_login(hash(token.as_bytes()), generation).await?;
         users.logins().remember(&[login]);
         Ok(Some(token))
     }

@@ -17,6 +17,7 @@ use paxosd_core::kv::{LeaseId, Request as Change};
 use paxosd_etcd::messages::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use paxosd_etcd::{Code, Error};
 use paxosd_http::Body;
+use paxosd_node::audit::Origin;
 use tokio::time::timeout;
 
 use super::EtcdCall;
@@ -163,7 +164,7 @@ impl Renewals {
         if !self.in_flight.is_empty() {
             // Spawn the renewal, so that it proceeds while an earlier renewal or the caller is
             // slow.
-            let task = tokio::spawn(renewal);
+            let task = tokio::spawn(Origin::within(Origin::current(), renewal));
             renewal = task.map(|ended| ended.unwrap_or_else(|_| Err(Error::timed_out()))).boxed();
         }
         self.in_flight.push_back((id, renewal));

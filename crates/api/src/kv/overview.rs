@@ -90,6 +90,7 @@ impl StoreService {
         let with_counts = wants_key_and_lease_counts(query)?;
         let store = self.store_copy(query).await?;
         let usage = store.usage();
+        let list = with_counts.then(|| self.learner.list_size());
         Ok(json!({
             "revision": store.revision().get(),
             "compacted_revision": usage.compacted.get(),
@@ -99,21 +100,30 @@ impl StoreService {
             "is_full": usage.is_full(),
             "count": with_counts.then_some(usage.keys),
             "leases": with_counts.then_some(usage.leases),
+            "list_values": list.map(|list| list.values),
+            "log_bytes": list.map(|list| list.log_bytes),
         }))
     }
 
     async fn usage_by_prefix_report(&self, query: Query<'_>) -> Result<Value, Problem> {
         let limit = parse_page_limit(query)?;
         let prefix = query.bytes("prefix").unwrap_or_default();
+        let has_only_folders = query.flag("folders", false)?;
         let store = self.store_copy(query).await?;
         let read = move || {
-            let (total, largest) = store.shares(&prefix, limit + 1);
+            let (total, direct, largest) = if has_only_folders {
+                let (total, direct, folders) = store.folder_shares(&prefix, limit + 1);
+                (total, Some(direct), folders)
+            } else {
+                let (total, largest) = store.shares(&prefix, limit + 1);
+                (total, None, largest)
+            };
             let (largest, has_more) = take_page(largest.into_iter(), limit, |it| it.name.len());
             let leases = if prefix.is_empty() { store.usage().leases } else { 0 };
             let share = |Share { name, count, bytes, .. }| {
                 with_text_or_base64_field(json!({ "count": count, "bytes": bytes }), "name", name)
             };
-            json!({
+            let mut report = json!({
                 "revision": store.revision().get(),
                 "count": total.count,
                 "bytes": total.bytes,
@@ -121,7 +131,11 @@ impl StoreService {
                 "lease_bytes": leases * LEASE_BYTES,
                 "has_more": has_more,
                 "largest": largest.into_iter().map(share).collect::<Value>(),
-            })
+            });
+            if let Some((fields, direct)) = report.as_object_mut().zip(direct) {
+                fields.insert("direct".to_owned(), share(direct));
+            }
+            report
         };
         self.read_blocking(query, read).await
     }

@@ -30,6 +30,7 @@ use paxosd_http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomple
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
 use paxosd_http::lines::{Line, Splitter, Text};
 use paxosd_http::{Body, Problem, Query, sse};
+use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::{RETRY, not_applied, stopping};
 use paxosd_node::client::{CallError, Settled, Submitted};
 use serde::Serialize;
@@ -203,7 +204,8 @@ impl ListService {
         let (body_sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let writer = ResponseWriter { responses: OrderedResponses::new(responses), body_sender };
         let writer = async move { disconnected.run_until_cancelled_owned(writer.run()).await };
-        self.streams.tracker.spawn(async move { tokio::join!(reader.run(first), writer) });
+        let lines = async move { tokio::join!(reader.run(first), writer) };
+        self.streams.tracker.spawn(Origin::within(Origin::current(), lines));
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, NDJSON);
         Ok(sse::unbuffered(response))
@@ -347,6 +349,8 @@ impl LineReader {
             has_ignored_name: false,
         };
         let pass = self.service.list.permissions(&self.caller).pass();
+        // Only count the line. It waits for earlier lines on purpose, so its time says nothing.
+        drop(self.service.list.meter(&write.values));
         let submitted = self.service.submit(pass, write.clone()).await;
         let memory = (request_memory, shared_memory);
         queue_slot.send(self.response_future(line.number, submitted, pass, write, permit, memory));

@@ -185,6 +185,7 @@ impl ListService {
 
     /// Writes the values, and responds with `status` when they are delivered.
     async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
+        let _meter = self.list.meter(&write.values);
         let mut permissions = self.list.permissions(caller);
         // With `wait=false`, the write cannot be retried if the learners find that it was
         // authorized with outdated permissions. So refresh the user's permissions first.

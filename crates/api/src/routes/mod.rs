@@ -12,6 +12,9 @@ use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins, takeover};
 
 use super::kv::Overview;
 
+/// The path at which a client node reports its own load to another one.
+pub(super) const OWN_LOAD_PATH: &str = "/peer/top";
+
 /// Identifies the handler of a route. `Services::call` dispatches on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
@@ -106,6 +109,10 @@ pub(super) enum Endpoint {
     ReadOverview(Overview),
     /// The caller's own name and permissions.
     Caller,
+    /// The load of the whole cluster, by caller and by folder.
+    Top,
+    /// Tells another client node about the load of this one.
+    OwnLoad,
     /// Streams the changes of keys to an application, as server-sent events.
     KeyEvents,
     Leases,
@@ -140,6 +147,9 @@ pub(super) const OPEN_TO_ANYONE: Needs = Needs::Nothing;
 pub(super) const READ: Needs = Needs::OneOf(&[Permission::Read]);
 pub(super) const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
 pub(super) const ADMINISTER: Needs = Needs::OneOf(&[Permission::Administer]);
+/// The requirement for reports that only an administrator may see. Unlike the calls that need
+/// [`ADMINISTER`], they change nothing and are polled, so they are not logged.
+const MAY_SEE_ALL_CALLERS: Needs = Needs::AllOf(&[Permission::Administer]);
 const MAY_READ_METRICS: Needs = Needs::OneOf(&[Permission::Read, Permission::Monitor]);
 /// The requirement for the routes that a continuous backup (`paxosd archive`) uses.
 const MAY_ARCHIVE: Needs = Needs::OneOf(&[Permission::Backup, Permission::Administer]);
@@ -274,6 +284,8 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/store/usage", READ_KEYS, Endpoint::ReadOverview(Overview::Usage)),
             (Method::GET, "/store/history", READ_KEYS, Endpoint::ReadOverview(Overview::History)),
             (Method::GET, "/caller", READ_OR_WRITE, Endpoint::Caller),
+            (Method::GET, "/top", MAY_SEE_ALL_CALLERS, Endpoint::Top),
+            (Method::GET, OWN_LOAD_PATH, Needs::Node, Endpoint::OwnLoad),
             (Method::GET, "/watch/keys", READ_KEYS, Endpoint::KeyEvents),
             (Method::GET, "/leases", READ, Endpoint::Leases),
             (Method::POST, "/leases", WRITE_KEYS, Endpoint::GrantLease),
@@ -371,6 +383,7 @@ impl Endpoint {
             Self::Compact => "/compact",
             Self::Overview(_) | Self::ReadOverview(_) | Self::StoreSummary => "/store",
             Self::Caller => "/caller",
+            Self::Top | Self::OwnLoad => "/top",
             Self::WatchKeys | Self::KeyEvents => "/watch/keys",
             Self::Leases
             | Self::Lease

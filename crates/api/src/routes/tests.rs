@@ -115,6 +115,8 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /store/usage", "read prefix"),
     ("GET /store/history", "read prefix"),
     ("GET /caller", "read write prefix"),
+    ("GET /top", "administer"),
+    ("GET /peer/top", "node"),
     ("GET /watch/keys", "read prefix"),
     ("GET /leases", "read"),
     ("POST /leases", "write prefix"),

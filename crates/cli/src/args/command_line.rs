@@ -10,6 +10,7 @@ use paxosd_config::Unit;
 
 use super::kubernetes::{ControllerArgs, DeployStepsArgs};
 use super::manual::{CompletionsArgs, ManArgs};
+use super::top::TopArgs;
 use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
     EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitOptions, KeysOptions,
@@ -200,6 +201,17 @@ pub(crate) enum AnySubcommand {
         "paxosd why --output json"
     ))]
     Why(WhyArgs),
+    /// Show which callers and which keys cause the load.
+    ///
+    /// In a terminal, the view is live: the arrow keys select a row, Enter opens it, Backspace goes
+    /// back, `s` changes the order, and `q` quits. You need the permission to administer, if the
+    /// cluster has tokens or users.
+    #[command(after_help = example!(
+        "paxosd top"
+        "paxosd top /registry/pods/ --sort bytes"
+        "paxosd top --caller orders --once"
+    ))]
+    Top(TopArgs),
     /// Show or change which acceptors and learners are members.
     ///
     /// The cluster keeps working while the members change. You need a token with the permission to

@@ -10,7 +10,7 @@ use crate::output;
 const SUBCOMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Run nodes", &["dev", "run", "etcd", "controller"]),
     ("Use the data", &["keys", "txn", "send", "read", "events", "lock", "locks", "leases"]),
-    ("Look at a cluster", &["status", "why", "health", "logs", "get", "bench"]),
+    ("Look at a cluster", &["status", "why", "top", "health", "logs", "get", "bench"]),
     ("Set up and change", &["init", "check", "diff", "manifests", "members", "completions"]),
     ("Control access", &["users", "token", "certs"]),
     ("Back up and repair", &["backup", "archive", "restore", "recover", "scrub"]),

@@ -41,6 +41,7 @@ pub(crate) mod manual;
 mod released;
 mod repeating;
 pub(crate) mod tips;
+pub(crate) mod top;
 mod units;
 
 pub use self::archive::{ArchiveArgs, MomentArgs};

@@ -40,7 +40,7 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         | ("leases" | "users", "list" | "show")
         | (
             "read" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check" | "diff"
-            | "backup" | "archive" | "manifests" | "completions" | "man",
+            | "top" | "backup" | "archive" | "manifests" | "completions" | "man",
             _,
         ) => "Safe: it changes nothing in the cluster.",
         ("members", "") => "Safe without a subcommand. Each subcommand has its own help.",

@@ -38,6 +38,7 @@ pub(crate) fn dispatch(subcommand: AnySubcommand, env: &Env) -> Result<(), Failu
         AnySubcommand::Logs(args) => block_on(inspect::logs::logs(args, env)),
         AnySubcommand::Get(args) => block_on(inspect::get::get(args, env)),
         AnySubcommand::Status(args) => block_on(inspect::status::status(args, env)),
+        AnySubcommand::Top(args) => block_on(inspect::top::top(args, env)),
         AnySubcommand::Why(args) => block_on(inspect::why::why(args, env)),
         AnySubcommand::Members(args) => block_on(setup::members::members(args, env)),
         AnySubcommand::Health(args) => block_on(inspect::health::health(args, env)),

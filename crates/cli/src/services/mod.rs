@@ -9,6 +9,7 @@
 //!
 //! Inspecting and changing a cluster:
 //! - `survey`: collects and formats the state of all nodes.
+//! - `top`: fetches the report on who uses the store.
 //! - `member_calls`: adds and removes machines.
 //! - `init_dir`: keeps the directory of `paxosd init` up to date.
 //!
@@ -33,4 +34,5 @@ pub(crate) mod restore;
 pub(crate) mod start;
 pub(crate) mod survey;
 pub(crate) mod token;
+pub(crate) mod top;
 pub(crate) mod waiting_ports;

@@ -64,6 +64,37 @@ impl Store {
     /// keys and folders directly below it, largest first. Visits each key with the prefix once.
     #[must_use]
     pub fn shares<'a>(&'a self, prefix: &'a [u8], limit: usize) -> (Share<'a>, Vec<Share<'a>>) {
+        self.shares_among(prefix, limit, |_| true)
+    }
+
+    /// Like [`Store::shares`], but lists only folders. The second result has the sum of the keys
+    /// that are in no folder below `prefix`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn folder_shares<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        limit: usize,
+    ) -> (Share<'a>, Share<'a>, Vec<Share<'a>>) {
+        let mut direct = Share { name: prefix, count: 0, bytes: 0 };
+        let (total, folders) = self.shares_among(prefix, limit, |share| {
+            let is_folder = folder_of(prefix, share.name).is_some();
+            if !is_folder {
+                direct.count += share.count;
+                direct.bytes += share.bytes;
+            }
+            is_folder
+        });
+        (total, direct, folders)
+    }
+
+    /// Like [`Store::shares`], but lists only the keys and folders for which `is_listed` is true.
+    fn shares_among<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        limit: usize,
+        mut is_listed: impl FnMut(&Share<'a>) -> bool,
+    ) -> (Share<'a>, Vec<Share<'a>>) {
         let mut total = Share { name: prefix, count: 0, bytes: 0 };
         let mut largest = BTreeMap::new();
         let name_of = |entry: &'a Entry| {
@@ -77,7 +108,10 @@ impl Store {
                 group.fold((0, 0), |(count, sum), entry| (count + 1, sum + entry.bytes()));
             total.count += count;
             total.bytes += bytes;
-            largest.insert((Reverse(bytes), name), Share { name, count, bytes });
+            let share = Share { name, count, bytes };
+            if is_listed(&share) {
+                largest.insert((Reverse(bytes), name), share);
+            }
             if largest.len() > limit {
                 largest.pop_last();
             }

@@ -5,6 +5,7 @@ mod channel;
 mod collect;
 mod interrupt;
 mod json;
+mod observed;
 mod request;
 mod response;
 #[cfg(test)]
@@ -29,6 +30,8 @@ use self::interrupt::Interruptible;
 pub use self::json::{
     JSON, NDJSON, check_json, is_ndjson, json, json_bytes, parse_json, pretty, with_ok,
 };
+#[doc(hidden)]
+pub use self::observed::BodyObserver;
 pub(super) use self::request::reserve_message;
 pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read, read_json};
 pub use self::response::within_budget;
@@ -59,6 +62,8 @@ enum Kind {
     Interruptible(Interruptible),
     /// These bytes, and then another body.
     Preceded(Bytes, Box<Body>),
+    /// Another body, whose bytes are counted.
+    Observed(Box<Body>, Box<dyn BodyObserver>),
 }
 
 /// Another node's response body, which is forwarded as it arrives.
@@ -176,6 +181,13 @@ impl HttpBody for Body {
                 *self = std::mem::replace(&mut **rest, Self::empty());
                 Poll::Ready(Some(Ok(Frame::data(first))))
             }
+            Kind::Observed(body, observer) => {
+                let frame = ready!(Pin::new(&mut **body).poll_frame(cx));
+                if let Some(chunk) = frame.iter().flatten().find_map(Frame::data_ref) {
+                    observer.on_chunk(chunk.len());
+                }
+                Poll::Ready(frame)
+            }
         }
     }
 
@@ -183,7 +195,7 @@ impl HttpBody for Body {
         match &self.0 {
             Kind::Full(body) | Kind::Budgeted(body) => body.is_end_stream(),
             Kind::WithTrailers(_, trailers) => trailers.is_none(),
-
+            Kind::Observed(body, _) => body.is_end_stream(),
             Kind::Relay(relay) => relay.body.is_end_stream(),
             Kind::Channel(..) | Kind::Events(_) | Kind::Interruptible(_) | Kind::Preceded(..) => {
                 false
@@ -194,7 +206,7 @@ impl HttpBody for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Kind::Full(body) | Kind::Budgeted(body) => body.size_hint(),
-
+            Kind::Observed(body, _) => body.size_hint(),
             Kind::Relay(relay) => relay.body.size_hint(),
             Kind::Channel(..)
             | Kind::Events(_)

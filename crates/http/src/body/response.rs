@@ -26,7 +26,8 @@ pub(super) fn charge_response_to_budget(
         | Kind::Relay(_)
         | Kind::Events(_)
         | Kind::Interruptible(_)
-        | Kind::Preceded(..) => 0,
+        | Kind::Preceded(..)
+        | Kind::Observed(..) => 0,
     };
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     if bytes <= UNBUDGETED_BYTES_MAX {

@@ -15,6 +15,7 @@ use super::search::search_learners;
 use super::sizes::check_change_size;
 use super::{CallError, KvClient, Permissions, Rejection};
 use crate::Break;
+use crate::activity::{Meter, Phase};
 use crate::audit::{Line, forbidden_keys_in_change};
 use crate::gateway::{Call, WriteReply};
 
@@ -77,12 +78,15 @@ impl KvClient {
         mut wanted: Option<Box<WantedExtras>>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
+        let mut meter = Meter::begin(&self.shared, Phase::Permissions);
         let mut permissions = self.permissions(caller);
         check_permissions(&mut permissions, &change, wanted.as_deref()).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();
         change = apply_txn_limits(limits, change).map_err(CallError::Refused)?;
         let extras = wanted.as_ref().map(|it| &it.extras);
+        meter.count_change(&change, extras);
+        let meter = &mut meter;
         let line = Line::of_change(&change, extras, config.api.audit_writes);
         let else_appends = extras.is_some_and(|extras| !extras.or_else.is_empty());
         let changed = async move {
@@ -100,6 +104,7 @@ impl KvClient {
                         permissions.pass(),
                         if_unsupported,
                         timeout,
+                        meter,
                     )
                     .await;
                 // A refused transaction has changed nothing, so it is safe to send it again.
@@ -157,15 +162,18 @@ impl KvClient {
         pass: Option<Pass>,
         if_unsupported: Option<Rejection>,
         timeout: Duration,
+        meter: &mut Meter<'_>,
     ) -> Result<Changed, CallError> {
         check_change_size(&self.shared.config(), &request)?;
         let mut remaining = timeout;
         let deadline = Instant::now() + timeout.min(LEADER_WAIT_MAX);
         let WriteReply { id, answer } = loop {
             if self.should_wait_for_leader() {
+                meter.enter(Phase::Leader);
                 Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
                 remaining = deadline - Instant::now();
             }
+            meter.enter(Phase::Consensus);
             let call = |reply| {
                 Call::Keys { request: request.clone(), timeout: remaining, reply }.with_pass(pass)
             };
@@ -198,7 +206,10 @@ impl KvClient {
         // The futures of `fetch_result` are boxed, so that they do not enlarge the future of every
         // write.
         match &mut answer {
-            None => answer = Box::pin(self.fetch_result(request, before, timeout)).await,
+            None => {
+                meter.enter(Phase::Read);
+                answer = Box::pin(self.fetch_result(request, before, timeout)).await;
+            }
             Some(RequestResult::WithReceipt(receipt, results)) => {
                 if receipt.is_repeat {
                     self.shared.metrics.count_deduplicated_key_write();
@@ -215,11 +226,15 @@ impl KvClient {
                         branch = Change::LargeTxn(limits, txn);
                     }
                     let branch = into_encoded(branch);
+                    meter.enter(Phase::Read);
                     let fetched = Box::pin(self.fetch_result(branch, before, timeout)).await;
                     *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
                 }
             }
             Some(RequestResult::Done | RequestResult::Txn(_) | RequestResult::Lease(_)) => {}
+        }
+        if let Some(RequestResult::Txn(result)) = &answer {
+            meter.on_txn_result(result);
         }
         if let Some(RequestResult::Lease(_)) = answer {
             // A learner that is busy applying a large batch still replies to lease renewals, but

@@ -22,6 +22,7 @@ use super::search::{
 use super::sizes::check_lookup_size;
 use super::{CallError, Feed, LearnerClient, Permissions, confirm_users_patiently};
 use crate::Shared;
+use crate::activity::{Meter, Phase};
 use crate::audit::forbidden_keys_in_lookup;
 use crate::gateway::GatewayHandle;
 
@@ -140,6 +141,8 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
+        let mut meter = Meter::begin(&self.shared, Phase::Permissions);
+        meter.count_lookup(lookup);
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
         let mut permissions = self.permissions(caller);
         let limits = self.shared.config().txn_limits();
@@ -154,6 +157,7 @@ impl KvClient {
             if let Lookup::Txn(txn) = lookup {
                 txn.check_within(limits).map_err(CallError::Refused)?;
             }
+            meter.enter(Phase::Read);
             let read =
                 self.read_options(is_linearizable || permissions.is_refreshed(), has_keys, timeout);
             let found = self
@@ -167,6 +171,7 @@ impl KvClient {
                 break found?;
             }
         };
+        meter.on_found(&found.content);
         permissions.check(|scope| scope.check_found(&found.content), |_| None).await?;
         Ok(found)
     }

@@ -12,6 +12,7 @@ use paxosd_core::paxos::message::{Reading, Subject};
 use paxosd_core::reads::{Attempt, Read, Route};
 use paxosd_core::types::{FormatVersion, LearnerId};
 use paxosd_http::{Body, Reply};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::messages::STREAM_DURATION_MAX;
@@ -282,6 +283,14 @@ impl LearnerClient {
         };
         Box::pin(search_learners(&self.shared, Read::new(&[Route::Http], false, timeout), get))
             .await
+    }
+
+    /// Returns the JSON with which any learner answers a `GET` of `path`, or `None` if no learner
+    /// does so within `timeout`.
+    #[doc(hidden)]
+    pub async fn get_json<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Option<T> {
+        let reply = tokio::time::timeout(timeout, self.get_from_any_learner(path, timeout)).await;
+        serde_json::from_slice(&reply.ok()?.ok()?.body).ok()
     }
 
     /// Sends `lookup`, whose encoding is `encoded`, over a link. Returns the encoded result.

@@ -17,6 +17,7 @@ use super::search::SearchFailure;
 use super::sizes::check_values_size;
 use super::{CallError, LearnerClient, Permissions, confirm_users};
 use crate::Shared;
+use crate::activity::{Meter, Phase};
 use crate::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
 
 /// How long a learner may take to describe one value.
@@ -87,6 +88,15 @@ impl ListClient {
     #[must_use]
     pub fn permissions<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
         Permissions::of(&self.shared, caller)
+    }
+
+    /// Begins to measure the append of `values` for the API call that this task serves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn meter(&self, values: &[Bytes]) -> Meter<'_> {
+        let mut meter = Meter::begin(&self.shared, Phase::Consensus);
+        meter.count_appends(values);
+        meter
     }
 
     /// Returns whether authentication is enabled, according to this node's copy of the user table.

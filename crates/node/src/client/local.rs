@@ -13,6 +13,7 @@ use paxosd_core::paxos::message::Reading;
 use paxosd_core::resume::ListState;
 use paxosd_core::types::{AcceptorId, CommandId, Index};
 use paxosd_http::QuorumState;
+use paxosd_survey::capacity::ListSize;
 use paxosd_survey::files::FileReport;
 use tracing::error;
 
@@ -154,6 +155,13 @@ impl LocalLearner {
     #[doc(hidden)]
     pub fn list_state(&self) -> Result<ListState, CallError> {
         self.serving()?.list_state(&self.shared).ok_or(CallError::NotCaughtUp)
+    }
+
+    /// Returns how many values this learner keeps, and the size of its log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn list_size(&self) -> ListSize {
+        self.handle.list_size()
     }
 
     /// Returns the value at `index`, which must be delivered, with an empty text.

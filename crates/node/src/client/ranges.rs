@@ -31,6 +31,7 @@ use super::search::{
 };
 use super::sizes::check_lookup_size;
 use super::{CallError, KvClient};
+use crate::activity::{Meter, Phase};
 use crate::audit;
 
 /// The longest error response of a learner that is read.
@@ -220,6 +221,8 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
+        let mut meter = Meter::begin(&self.shared, Phase::Permissions);
+        meter.count_read(Some(&range.keys));
         let mut permissions = self.permissions(caller);
         loop {
             permissions
@@ -228,10 +231,16 @@ impl KvClient {
                     |_| Some(audit::range_of(&range.keys)),
                 )
                 .await?;
+            meter.enter(Phase::Read);
             let lookup = Lookup::Range(range.clone()).with_pass(permissions.pass());
             let read =
                 self.read_options(is_linearizable || permissions.is_refreshed(), true, timeout);
             let opened = self.start_range_read(&lookup, read).await;
+            match &opened {
+                Ok(RangeRead::Whole(_, result)) => meter.on_range_read(result),
+                Ok(RangeRead::Parts(parts)) => meter.on_read_bytes(parts.extent.bytes),
+                Err(_) => {}
+            }
             let error = opened.as_ref().err();
             if !permissions.retries(error).await? {
                 return opened;

@@ -1,6 +1,7 @@
 //! The learner as the rest of the node sees it: its handle, and the calls to its task.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use paxosd_core::backup::archive::Head;
@@ -15,6 +16,7 @@ use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use paxosd_core::watch::{ChannelId, ToHub};
 use paxosd_storage::{Contents, Reader, Snapshots};
+use paxosd_survey::capacity::ListSize;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::HubChannel;
@@ -190,6 +192,26 @@ impl LearnerHandle {
         let gaps = self.gaps.borrow().clone();
         let oldest = *self.oldest.borrow();
         Some(ListState { history: shared.cluster.founded()?, oldest, end, gaps })
+    }
+
+    /// Returns how many values this learner keeps, and the size of its log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn list_size(&self) -> ListSize {
+        let last = *self.delivered.borrow();
+        let deleted = self.oldest.borrow().previous();
+        ListSize {
+            values: self.gaps.borrow().values_between(deleted, last),
+            log_bytes: self.progress.log_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns how many values were ever appended through `last`. Unlike that index, the number
+    /// leaves out the indices that restores have skipped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn values_through(&self, last: Index) -> u64 {
+        self.gaps.borrow().values_between(Index::ZERO, last)
     }
 
     /// Passes a client node's messages to the hub, which serves this learner's watches. Returns

@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use anyhow::Context as _;
@@ -474,6 +475,8 @@ impl LogThread {
         log.hold(held);
         self.space_reporter
             .update(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
+        let value_file_bytes: u64 = log.start().volumes.iter().map(|file| file.bytes).sum();
+        self.progress.log_bytes.store(log.bytes_in_use() + value_file_bytes, Ordering::Relaxed);
         self.shared.disk.report().repair_lacks_bytes = log.repair_lacks_bytes();
         let (retention, now_ms) = self.retention_and_unix_ms();
         let mut next = None;

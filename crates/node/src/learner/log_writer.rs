@@ -2,6 +2,7 @@
 //! far that thread has written.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -119,6 +120,8 @@ pub(super) struct LogProgress {
     /// must not be deleted, because other learners need it. Second, the bytes of disk space to keep
     /// free for a checkpoint.
     retention_needs: Mutex<(Option<Slot>, u64)>,
+    /// The size of the log's segments and value files.
+    pub(super) log_bytes: AtomicU64,
 }
 
 /// The state of the log on disk, as the log's thread reports it.

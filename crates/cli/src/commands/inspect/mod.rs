@@ -5,4 +5,5 @@ pub(super) mod get;
 pub(super) mod health;
 pub(super) mod logs;
 pub(super) mod status;
+pub(super) mod top;
 pub(super) mod why;

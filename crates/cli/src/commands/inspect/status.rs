@@ -1,11 +1,11 @@
 //! `paxosd status`: prints the state of all nodes, and which one is the leader.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxosd_config::Env;
-use paxosd_survey::Cluster;
-use serde::Deserialize;
+use paxosd_survey::capacity::size;
+use paxosd_survey::cluster::Node;
+use paxosd_survey::{Brief, Cluster};
 
 use crate::args::{StatusArgs, StatusFormat};
 use crate::connect::nodes::Nodes;
@@ -16,8 +16,8 @@ use crate::services::survey::{
     format_node_table, format_script_records, machines, status_headline,
 };
 
-/// How long the leader may take to report its round-trip times.
-const LEADER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node may take to report its round-trip times, or the size of its list.
+const NODE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
@@ -31,9 +31,13 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             let is_by_node = args.nodes || cluster.machines.is_empty();
             let table = if is_by_node { format_node_table } else { machines::format_machine_table };
             output::print_line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
-            let distance = describe_leader_round_trips(&nodes, &cluster).await;
-            for remark in distance
+            let (list, distance) = tokio::join!(
+                describe_list(&nodes, &cluster),
+                describe_leader_round_trips(&nodes, &cluster)
+            );
+            for remark in list
                 .into_iter()
+                .chain(distance)
                 .chain(describe_foreign_nodes(&cluster))
                 .chain(finding_lines(&cluster))
             {
@@ -55,22 +59,37 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
     check_cluster_accepts_writes(&cluster)
 }
 
+/// Returns a line with the size of the list at the learner that is furthest ahead, unless the list
+/// is empty or its size is unavailable.
+async fn describe_list(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
+    let has_values = |node: &&Node| node.delivered_index.is_some_and(|index| index > 0);
+    let learner =
+        cluster.nodes.iter().filter(has_values).max_by_key(|node| node.delivered_index)?;
+    let list = fetch_brief(nodes, &learner.name).await?.list?;
+    Some(format!(
+        "List: {}. The log of a learner takes {}, with the recent writes of keys.",
+        output::count_with_noun(list.values, "value"),
+        size(list.log_bytes),
+    ))
+}
+
 /// Returns a line with the leader's round-trip times, unless all are below a millisecond or they
 /// are unavailable.
 async fn describe_leader_round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
-    #[derive(Deserialize)]
-    struct LeaderState {
-        round_trips_us: BTreeMap<String, u32>,
-    }
-
-    let monitor = &nodes.by_name_or_id(&cluster.leader.as_ref()?.name).ok()?.monitor;
-    let path = monitor.prefixed_path("/view-logs?limit=0&brief=true&typed=true");
-    let reply = nodes.client.get(&monitor.address, &path, LEADER_RESPONSE_TIMEOUT).await.ok()?;
-    let times = serde_json::from_slice::<LeaderState>(&reply.body).ok()?.round_trips_us;
+    let times = fetch_brief(nodes, &cluster.leader.as_ref()?.name).await?.round_trips_us;
     let shown = times.iter().map(|(name, us)| {
         let machine = cluster.machines.iter().find(|machine| machine.nodes.contains(name));
-        format!("{} {:.1} ms", machine.map_or(name, |it| &it.name), f64::from(*us) / 1000.0)
+        let ms = Duration::from_micros(*us).as_secs_f64() * 1000.0;
+        format!("{} {ms:.1} ms", machine.map_or(name, |it| &it.name))
     });
     let line = format!("Round trips from the leader: {}.", shown.collect::<Vec<_>>().join(", "));
     times.values().any(|us| *us >= 1000).then(|| output::printable(&line).into_owned())
+}
+
+/// Asks the node `name` for the facts that the cluster's report does not have.
+async fn fetch_brief(nodes: &Nodes, name: &str) -> Option<Brief> {
+    let monitor = &nodes.by_name_or_id(name).ok()?.monitor;
+    let path = monitor.prefixed_path("/view-logs?limit=0&brief=true&typed=true");
+    let reply = nodes.client.get(&monitor.address, &path, NODE_RESPONSE_TIMEOUT).await.ok()?;
+    serde_json::from_slice(&reply.body).ok()
 }

@@ -3,6 +3,7 @@
 use paxosd_config::{Config, Env};
 use paxosd_storage::member_table;
 use paxosd_survey::cluster::{Finding, Severity};
+use paxosd_survey::top::Sort;
 use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
 
@@ -13,6 +14,7 @@ use crate::output::{self, Tone, printable};
 use crate::services::survey::{
     all_nodes_down_failure, fetch_cluster_state, severity_label_and_tone, status_headline,
 };
+use crate::services::top::describe_heaviest_user;
 
 /// What `--output json` prints.
 #[derive(Serialize)]
@@ -34,6 +36,7 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
         cluster.findings.push(finding);
         cluster.findings.sort_by_key(|it| it.severity);
     }
+    name_heaviest_users(&nodes, &mut cluster.findings).await;
     if args.output == WhyFormat::Json {
         let document = JsonOutput { can_write: cluster.can_write, findings: &cluster.findings };
         let json = serde_json::to_string(&document).map_err(|error| {
@@ -50,6 +53,25 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let exit = exit_code_for_findings(&cluster);
     // The findings are already printed, so the failure needs no message.
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
+}
+
+/// Adds to each finding about a full store, journal or disk which folder and which caller account
+/// for most of it. Only an administrator gets that report, so the findings of other users stay as
+/// they are.
+async fn name_heaviest_users(nodes: &Nodes, findings: &mut [Finding]) {
+    let store_kinds = [Kind::StoreFull, Kind::StoreFilling].map(Kind::word);
+    let disk_kinds = [Kind::JournalsFull, Kind::JournalsFilling, Kind::DiskFull, Kind::DiskFilling]
+        .map(Kind::word);
+    for (kinds, sort) in [(&store_kinds[..], Sort::Size), (&disk_kinds[..], Sort::Writes)] {
+        let is_affected = |finding: &Finding| kinds.contains(&finding.kind.as_str());
+        if findings.iter().any(is_affected)
+            && let Some(sentences) = describe_heaviest_user(nodes, sort).await
+        {
+            for finding in findings.iter_mut().filter(|finding| is_affected(finding)) {
+                finding.text = format!("{} {sentences}", finding.text);
+            }
+        }
+    }
 }
 
 /// Returns a warning if the configuration belongs to a member that was removed from the cluster.

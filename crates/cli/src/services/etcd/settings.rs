@@ -1,7 +1,9 @@
 //! Translates the flags for sizes, times and logs.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use humantime::parse_duration;
 use paxosd_config::Unit;
 use serde::{Deserialize, Serialize};
 use serde_yaml::{Mapping, Value};
@@ -17,6 +19,10 @@ const HISTORY_MINUTES_MAX: u64 = 5_256_000;
 
 /// The highest `etcd.history_revisions`.
 const HISTORY_REVISIONS_MAX: u64 = 1_000_000_000_000;
+
+/// The flag with the time after which a call is logged as slow, and the limit on that setting.
+const SLOW_CALL_FLAG: &str = "warning-unary-request-duration";
+const SLOW_CALL_MS_MAX: u64 = 3_600_000;
 
 /// A YAML configuration under construction. Settings keep their insertion order, and a setting
 /// whose value is `None` is left out.
@@ -145,6 +151,15 @@ fn translate_logging_flags(flags: &Flags, document: &mut ConfigDocument) -> Resu
         Some("json") => document.set("log", "format", "json"),
         Some("console") | None => {}
         Some(_) => return Err(flags.invalid_value_failure("log-format", "json or console")),
+    }
+    if let Some(text) = flags.text(SLOW_CALL_FLAG) {
+        // In etcd's configuration file, a duration is a number of nanoseconds.
+        let duration = text.parse().map(Duration::from_nanos).or_else(|_| parse_duration(text));
+        let duration = duration
+            .map_err(|_| flags.invalid_value_failure(SLOW_CALL_FLAG, "a duration such as 300ms"))?;
+        let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, SLOW_CALL_MS_MAX);
+        // For etcd, 0 selects the default.
+        document.set("slow_calls", "threshold_ms", (!duration.is_zero()).then_some(ms));
     }
     Ok(())
 }

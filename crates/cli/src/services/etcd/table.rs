@@ -39,7 +39,7 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
          initial-cluster-state initial-cluster-token initial-advertise-peer-urls \
          advertise-client-urls heartbeat-interval election-timeout quota-backend-bytes \
          max-txn-ops max-request-bytes auto-compaction-mode auto-compaction-retention log-level \
-         log-format debug? cors",
+         log-format debug? cors warning-unary-request-duration",
     ),
     (
         RestrictsAccess,
@@ -67,7 +67,7 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
     (
         Ignored("paxosd logs to standard error, and has no traces"),
         "logger log-outputs log-output log-package-levels enable-log-rotation? \
-         log-rotation-config-json warning-apply-duration warning-unary-request-duration \
+         log-rotation-config-json warning-apply-duration \
          enable-pprof? enable-distributed-tracing? distributed-tracing-address \
          distributed-tracing-service-name distributed-tracing-instance-id \
          distributed-tracing-sampling-rate",

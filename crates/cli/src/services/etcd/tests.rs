@@ -33,6 +33,16 @@ fn all_members_get_the_same_nodes_and_another_list_is_another_cluster() {
 }
 
 #[test]
+fn the_threshold_of_slow_calls_is_read_as_etcd_reads_a_duration() {
+    for (duration, ms) in [("2s", 2000), ("1.5s", 1500), ("500us", 1), ("70000000", 70), ("0", 300)]
+    {
+        let (config, _) =
+            translated(&format!("--warning-unary-request-duration {duration}")).unwrap();
+        assert_eq!(config.slow_calls.threshold_ms, ms, "{duration}");
+    }
+}
+
+#[test]
 fn sizes_and_times_become_settings_that_fit_together() {
     let (config, warnings) = translated(
         "--max-request-bytes 99000000 --max-txn-ops 500 --quota-backend-bytes 8589934592 \

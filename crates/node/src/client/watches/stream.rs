@@ -18,6 +18,8 @@ use tokio::sync::{Notify, mpsc};
 
 use super::shares::{Share, Shares};
 use super::{KvClient, Request};
+use crate::Shared;
+use crate::activity::{CallerId, Open, folder_of_range};
 use crate::audit::Origin;
 use crate::client::CallError;
 
@@ -42,13 +44,30 @@ pub struct WatchStream {
     queue: Arc<NoticeQueue>,
     /// The caller to which the memory of this stream and its watches is charged.
     quota_owner: QuotaOwner,
-    /// The memory permit of each watch, by watch number. It is held until the caller takes the
-    /// watch's last notice.
-    watch_permits: BTreeMap<u64, Share>,
+    /// The stream's watches by their numbers. A watch stays until the caller takes its last notice.
+    watches: BTreeMap<u64, OpenWatch>,
+    /// Counts the stream and its watches for `paxosd top`. `None` for the node's own streams.
+    counted: Option<CountedStream>,
     /// The number that was given to the most recently created watch of this stream.
     last_watch_number: u64,
     /// The memory permit for the stream itself. It is `None` only while the stream is dropped.
     permit: Option<Share>,
+}
+
+/// What one watch holds while it is open.
+#[derive(Debug)]
+struct OpenWatch {
+    permit: Share,
+    counted: Option<Open>,
+}
+
+/// A stream that counts towards the activity of its caller.
+#[derive(Debug)]
+struct CountedStream {
+    shared: Arc<Shared>,
+    caller: CallerId,
+    /// The stream counts in the folder of its first watch.
+    open: Option<Open>,
 }
 
 /// The next notifications of a watch stream.
@@ -132,7 +151,12 @@ impl KvClient {
             requests: self.feed.request_queue_starting_task(self).clone(),
             queue: Arc::default(),
             quota_owner,
-            watch_permits: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            counted: CallerId::current().map(|caller| CountedStream {
+                shared: self.shared.clone(),
+                caller,
+                open: None,
+            }),
             last_watch_number: 0,
             permit: Some(permit),
         };
@@ -180,8 +204,9 @@ impl WatchStream {
         };
         let permit = take_watch_memory(&self.quota_owner, WATCH_OVERHEAD_BYTES + bytes)?;
         self.last_watch_number += 1;
-        self.watch_permits.insert(self.last_watch_number, permit);
-        self.queue.state.lock().watch_count = self.watch_permits.len();
+        let counted = self.counted.as_mut().map(|stream| stream.count_watch(&keys));
+        self.watches.insert(self.last_watch_number, OpenWatch { permit, counted });
+        self.queue.state.lock().watch_count = self.watches.len();
         let id = WatchId { stream: self.id, number: self.last_watch_number };
         let watch = Watch { keys, ..*watch };
         self.send_request(Request::Input(Input::Create { id, watch, from, quiet }));
@@ -211,7 +236,12 @@ impl WatchStream {
             }
             for notice in &notices {
                 if let Notice::Canceled(id, _) | Notice::Compacted { id, .. } = notice {
-                    self.watch_permits.remove(&id.number);
+                    self.watches.remove(&id.number);
+                } else if let Notice::Events(id, _) | Notice::Piece(id, _) = notice
+                    && let Some(OpenWatch { counted: Some(open), .. }) =
+                        self.watches.get(&id.number)
+                {
+                    open.count_bytes(notice.bytes());
                 }
             }
             let requests = self.requests.clone();
@@ -226,9 +256,20 @@ impl WatchStream {
     }
 }
 
+impl CountedStream {
+    /// Counts a new watch of `keys` as open, until the result is dropped.
+    fn count_watch(&mut self, keys: &KeyRange) -> Open {
+        let activity = &self.shared.activity;
+        let folder = folder_of_range(keys);
+        self.open.get_or_insert_with(|| activity.open_stream(&self.caller, folder));
+        activity.open_watch(&self.caller, folder)
+    }
+}
+
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        let permits = mem::take(&mut self.watch_permits).into_values().chain(self.permit.take());
+        let watches = mem::take(&mut self.watches).into_values();
+        let permits = watches.map(|watch| watch.permit).chain(self.permit.take());
         self.send_request(Request::Close(self.id, permits.collect()));
     }
 }

@@ -1,0 +1,115 @@
+//! Fetches the sizes of the store and of its folders from a learner.
+//!
+//! A learner visits every key of a folder to find its size. So the result is kept for a while, and
+//! the viewers of one node wait for each other.
+
+use std::time::{Duration, Instant};
+
+use paxosd_node::client::LearnerClient;
+use paxosd_survey::top::{PrefixRow, ROWS_MAX, SKIPPED_FOLDERS, StoreSize};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::sync::Mutex;
+
+/// How long the sizes within a folder are reused.
+const KEPT_FOR: Duration = Duration::from_secs(15);
+
+/// The sizes within this many folders are kept.
+const KEPT_FOLDERS_MAX: usize = 8;
+
+/// If a learner takes longer than this, the report has no sizes.
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The options of `GET /store/usage` that are the same for all folders.
+const USAGE_OPTIONS: &str = "folders=true&consistency=stale";
+
+/// The recently fetched sizes.
+pub(super) struct SizeCache {
+    learners: LearnerClient,
+    /// The oldest come first.
+    folders: Mutex<Vec<FolderSizes>>,
+}
+
+/// The sizes within one folder, as the rows of a report.
+struct FolderSizes {
+    prefix: String,
+    fetched_at: Instant,
+    rows: Vec<PrefixRow>,
+}
+
+/// The response of `GET /store/usage`.
+#[derive(Deserialize)]
+struct Usage {
+    count: u64,
+    bytes: u64,
+    largest: Vec<Share>,
+    /// The keys in no subfolder. An older learner lists each of them in `largest` instead.
+    direct: Option<Share>,
+}
+
+/// A key or a subfolder in that response.
+#[derive(Deserialize)]
+struct Share {
+    /// `None` if the name is not UTF-8.
+    name: Option<String>,
+    count: u64,
+    bytes: u64,
+}
+
+impl SizeCache {
+    pub(super) fn new(learners: LearnerClient) -> Self {
+        Self { learners, folders: Mutex::default() }
+    }
+
+    /// Returns the size of the whole store, which a learner knows without visiting any key.
+    pub(super) async fn of_store(&self) -> Option<StoreSize> {
+        self.learners.get_json("/store?counts=true&consistency=stale", LEARNER_TIMEOUT).await
+    }
+
+    /// Returns the rows with the sizes within the folder `prefix`. They are missing if there is no
+    /// such prefix, or if no learner responds.
+    pub(super) async fn of_folder(&self, prefix: Option<&str>) -> Vec<PrefixRow> {
+        let Some(prefix) = prefix else { return Vec::new() };
+        let mut folders = self.folders.lock().await;
+        folders.retain(|folder| folder.fetched_at.elapsed() < KEPT_FOR);
+        if let Some(folder) = folders.iter().find(|folder| folder.prefix == prefix) {
+            return folder.rows.clone();
+        }
+        // A failure is kept too, so that viewers do not add to the load of a slow learner.
+        let rows = self.fetch_rows(prefix).await.unwrap_or_default();
+        if folders.len() == KEPT_FOLDERS_MAX {
+            folders.remove(0);
+        }
+        let prefix = prefix.to_owned();
+        folders.push(FolderSizes { prefix, fetched_at: Instant::now(), rows: rows.clone() });
+        rows
+    }
+
+    async fn fetch_rows(&self, prefix: &str) -> Option<Vec<PrefixRow>> {
+        let with_size =
+            |row, keys, bytes| PrefixRow { keys: Some(keys), bytes: Some(bytes), ..row };
+        let mut rows = Vec::new();
+        let mut unvisited = vec![prefix.to_owned()];
+        while let Some(folder) = unvisited.pop() {
+            let encoded = utf8_percent_encode(&folder, NON_ALPHANUMERIC);
+            let path = format!("/store/usage?prefix={encoded}&limit={ROWS_MAX}&{USAGE_OPTIONS}");
+            let mut rest: Usage = self.learners.get_json(&path, LEARNER_TIMEOUT).await?;
+            let direct = rest.direct.filter(|direct| direct.count > 0);
+            for Share { name, count, bytes } in rest.largest.into_iter().chain(direct) {
+                let Some(name) = name else { continue };
+                rest.count = rest.count.saturating_sub(count);
+                rest.bytes = rest.bytes.saturating_sub(bytes);
+                // The keys directly in a folder have the name of that folder.
+                if prefix.is_empty() && name != folder && SKIPPED_FOLDERS.contains(&&*name) {
+                    unvisited.push(name);
+                } else {
+                    rows.push(with_size(PrefixRow::containing(prefix, &name)?, count, bytes));
+                }
+            }
+            if rest.count > 0 {
+                rows.push(with_size(PrefixRow::default(), rest.count, rest.bytes));
+            }
+        }
+        Some(rows)
+    }
+}
