@@ -23,10 +23,22 @@ export function show(cluster, term, now) {
     const told = cluster.rates ?? {};
     rate("writes", told.writes_per_s, told.write_ms);
     rate("reads", told.reads_per_s, told.read_ms);
-    const stored = Math.max(...cluster.nodes.map((node) => node.delivered_index ?? -1));
-    setText(byId("stored"), stored < 0 ? say("none") : count(stored));
+    setText(byId("stored"), count(valueCount(cluster.nodes)));
     setText(byId("term"), term ? span(now - term.since) : say("none"));
     setText(byId("term-note"), term ? say("term_note", { time: clock(term.since) }) : "");
+}
+
+/**
+ * Returns the number of values in the list, or null if none of `nodes` knows it. Older learners
+ * report only their newest index, which is too high after a restore or with retention. So the index
+ * is used only if no learner reports a count.
+ */
+export function valueCount(nodes) {
+    const highest = (name) => {
+        const numbers = nodes.map((node) => node[name]).filter(Number.isFinite);
+        return numbers.length > 0 ? Math.max(...numbers) : null;
+    };
+    return highest("value_count") ?? highest("delivered_index");
 }
 
 function rate(name, perSecond, latency) {

@@ -1,6 +1,7 @@
 // Shows the nodes, in one lane for each role, and the side panel with the details of one node.
 
 import { button, byId, element, keep, notify, replace, setText, visible } from "./dom.js";
+import { valueCount } from "./figures.js";
 import { told } from "./news.js";
 import * as sheet from "./sheet.js";
 import { post } from "./source.js";
@@ -105,9 +106,9 @@ function state(node) {
 function note(node) {
     if (!node.healthy) return "";
     if (syncs.has(node.name)) return say("disk", { ms: milliseconds(syncs.get(node.name)) });
-    if (node.role === "learner" && node.delivered_index !== null) {
-        const key = node.delivered_index === 1 ? "values_one" : "values_count";
-        return say(key, { count: count(node.delivered_index) });
+    const values = valueCount([node]);
+    if (node.role === "learner" && values !== null) {
+        return say(values === 1 ? "values_one" : "values_count", { count: count(values) });
     }
     if (node.role === "client" && node.in_flight > 0) {
         return say("open_writes", { count: count(node.in_flight) });
@@ -126,7 +127,7 @@ function describe(name, history) {
             [say("node_reason"), node.reason && visible(node.reason)],
             [say("node_role"), say(`${node.role}_does`)],
             [say("node_slot"), known(node.slot)],
-            [say("node_index"), known(node.delivered_index)],
+            [say("node_index"), known(valueCount([node]))],
             [say("node_in_flight"), known(node.in_flight)],
             [say("node_sync"), syncs.has(name) ? milliseconds(syncs.get(name)) : null],
             [say("node_trimmed"), known(node.trimmed_slot)],
