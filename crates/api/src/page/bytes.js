@@ -57,6 +57,21 @@ export function toLine(bytes, most = 200) {
     return cut(visible(toText(bytes)), most);
 }
 
+/**
+ * Returns the name of a key, an event or a caller for display, like `toLine`. Spaces that a reader
+ * would overlook become "␣": those at either end, beside a slash, or beside another space. Other
+ * kinds of spaces, and a real "␣", become escapes.
+ */
+export function toName(bytes, most = 200) {
+    const escape = (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, "0")}`;
+    const text = visible(toText(bytes)).replace(/(?! )[\p{Zs}␣]/gu, escape);
+    const marked = text.replace(/ +/g, (spaces, at) => {
+        const neighbours = [text[at - 1] ?? "/", text[at + spaces.length] ?? "/"];
+        return spaces.length > 1 || neighbours.includes("/") ? "␣".repeat(spaces.length) : spaces;
+    });
+    return cut(marked, most);
+}
+
 /** Truncates `text` after `most` characters, and adds an ellipsis if it was longer. */
 export function cut(text, most) {
     return text.length > most ? `${text.slice(0, most)}…` : text;

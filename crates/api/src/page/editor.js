@@ -2,7 +2,7 @@
 // key is still as the user saw it. If the key has changed, the dialog shows the current value and
 // keeps what the user typed.
 
-import { field, fromText, toLine } from "./bytes.js";
+import { field, fromText, toName } from "./bytes.js";
 import { showDifference, showNote } from "./difference.js";
 import { byId, notify, setText, visible } from "./dom.js";
 import { escaped, escapedLine, fromDraft, toDraft, unescaped } from "./draft.js";
@@ -86,7 +86,7 @@ function begin(what, focus) {
     const hadLease = Boolean(base?.lease ?? (!base && old?.lease));
     task = { ...what, hadLease, isDirty: false, isConflict: false, isSending: false, unknown: null };
     setText(byId("editor-title"), say(`${kind}_title`, { revision: count(old?.revision) }));
-    setText(byId("editor-key"), kind === "create" ? "" : toLine(name, NAME_CHARS_MAX));
+    setText(byId("editor-key"), kind === "create" ? "" : toName(name, NAME_CHARS_MAX));
     byId("editor-naming").hidden = kind !== "create";
     byId("editor-typing").hidden = kind !== "create" && kind !== "edit";
     setDraft(toDraft(kind === "edit" && base ? field(base, "value") : ""));

@@ -1,6 +1,6 @@
 // Lists the keys and folders below a prefix, one page at a time, with links to other prefixes.
 
-import { field, toLine } from "./bytes.js";
+import { field, toName } from "./bytes.js";
 import { byId, element, keep, setText } from "./dom.js";
 import { linkTo } from "./place.js";
 import { count, say } from "./words.js";
@@ -10,7 +10,7 @@ import { count, say } from "./words.js";
  * `roots` are the prefixes to which the caller is limited.
  */
 export function show(page, { prefix, after, key }, roots) {
-    showLinks(byId("roots"), roots.map((root) => [root, toLine(root)]));
+    showLinks(byId("roots"), roots.map((root) => [root, toName(root)]));
     showLinks(byId("trail"), trail(prefix, roots));
     const folder = prefix.slice(0, prefix.lastIndexOf("/") + 1);
     const children = (page?.keys ?? []).map((child) => ({ ...child, path: field(child, "key") }));
@@ -28,7 +28,7 @@ export function show(page, { prefix, after, key }, roots) {
 function trail(prefix, roots) {
     const steps = [["", say("all_keys")]];
     for (const name of prefix.match(/[^/]*\/|[^/]+$/g) ?? []) {
-        steps.push([steps.at(-1)[0] + name, toLine(name, 40)]);
+        steps.push([steps.at(-1)[0] + name, toName(name, 40)]);
     }
     return steps.filter(([path]) => mayRead(path, roots));
 }
@@ -55,7 +55,7 @@ function updateChild(row, child, folder, openKey) {
     link.className = child.folder ? "is-folder" : "";
     link.href = linkTo(child.folder ? { prefix: child.path, after: "" } : { key: child.path });
     link.setAttribute("aria-current", String(!child.folder && child.path === openKey));
-    setText(link.firstElementChild, toLine(child.path.slice(folder.length) || child.path));
+    setText(link.firstElementChild, toName(child.path.slice(folder.length) || child.path));
     const revision = say("revision", { revision: count(child.revision) });
     setText(row.lastElementChild, child.folder ? say("folder") : revision);
 }

@@ -1,6 +1,6 @@
 // Shows one key: its value, its changes as they happen, and the buttons that change it.
 
-import { toLine, toUrl } from "./bytes.js";
+import { toName, toUrl } from "./bytes.js";
 import { byId, setText } from "./dom.js";
 import * as editor from "./editor.js";
 import { parse } from "./source.js";
@@ -59,7 +59,7 @@ export function show() {
     if (!open?.stream) return;
     const { name, version, versions } = open;
     shown = { name, version };
-    setText(byId("key-name"), toLine(name, NAME_CHARS_MAX));
+    setText(byId("key-name"), toName(name, NAME_CHARS_MAX));
     setText(byId("key-facts"), version ? facts(version) : say("key_absent"));
     showValue(byId("key-value"), version);
     setText(byId("key-edit"), say(version ? "key_edit" : "key_create"));

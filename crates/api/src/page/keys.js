@@ -7,7 +7,7 @@
 //
 // Each response is one short page, so the size of the store does not matter.
 
-import { fromText, toLine, toText, toUrl } from "./bytes.js";
+import { fromText, toName, toText, toUrl } from "./bytes.js";
 import { byId, setText, visible } from "./dom.js";
 import * as editor from "./editor.js";
 import * as folders from "./folders.js";
@@ -71,7 +71,7 @@ async function read() {
 function show({ caller, roots, where, store, keys, leases, locks }) {
     byId("main").hidden = false;
     byId("view-cluster").hidden = roots.length > 0;
-    const prefixes = names(roots.map((root) => toLine(root)));
+    const prefixes = names(roots.map((root) => toName(root)));
     const note = roots.length > 0 ? say("keys_limited", { name: caller.name, prefixes }) : "";
     setText(byId("headline-note"), note);
     showStore(store);

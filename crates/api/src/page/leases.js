@@ -1,6 +1,6 @@
 // Shows the leases and the locks that have keys below a prefix.
 
-import { field, toLine } from "./bytes.js";
+import { field, toLine, toName } from "./bytes.js";
 import { byId, element, keep, setText } from "./dom.js";
 import { linkTo } from "./place.js";
 import { count, say, span } from "./words.js";
@@ -41,7 +41,7 @@ function updateRow(row, key, title, aside, below) {
 }
 
 function updateLease(row, { id, ttl, left, key_count: keyCount, keys: [first] }) {
-    const title = first ? toLine(field(first, "key")) : say("lease_empty");
+    const title = first ? toName(field(first, "key")) : say("lease_empty");
     const time = say("lease_left", { left: span(left * 1000), ttl: span(ttl * 1000) });
     const below = say(keyCount > 1 ? "lease_keys" : "lease_id", { id, count: count(keyCount) });
     updateRow(row, first, title, time, below);
@@ -53,7 +53,7 @@ function updateLock(row, lock) {
     const held = say("lock_holder", { holder: owner(holder) });
     const below = waiting > 0 ? `${held} ${say("lock_waiters", { names: names.join(", ") })}` : held;
     const aside = say("lock_waiting", { count: count(waiting) });
-    updateRow(row, holder, toLine(field(lock, "name")), aside, below);
+    updateRow(row, holder, toName(field(lock, "name")), aside, below);
 }
 
 /**

@@ -1,6 +1,6 @@
 // The form that sends a value, and the list of the newest values.
 
-import { field as bytesOf, toLine } from "./bytes.js";
+import { field as bytesOf, toName } from "./bytes.js";
 import { byId, element, keep, setText, visible } from "./dom.js";
 import { get, post, randomKey } from "./source.js";
 import { bytes, count, milliseconds, say } from "./words.js";
@@ -55,7 +55,7 @@ async function showNames() {
     isAsking = false;
     for (const row of rows.filter((it) => Number(it.dataset.unasked) < page?.next_index)) {
         const event = page.events.find((it) => String(it.index) === row.dataset.unasked);
-        if (event) row.querySelector("code").prepend(element("bdi", "name", toLine(bytesOf(event, "key"), 60)));
+        if (event) row.querySelector("code").prepend(element("bdi", "name", toName(bytesOf(event, "key"), 60)));
         delete row.dataset.unasked;
     }
 }

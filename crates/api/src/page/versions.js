@@ -1,6 +1,6 @@
 // The history of the open key: the list of its versions, and the dialog that shows one of them.
 
-import { field, toLine } from "./bytes.js";
+import { field, toName } from "./bytes.js";
 import { showDifference, showNote } from "./difference.js";
 import { byId, element, keep, setText, visible } from "./dom.js";
 import { readHistory } from "./store.js";
@@ -102,7 +102,7 @@ export class Versions {
         inDialog = version;
         const isPut = version.type === "put";
         setText(byId("version-title"), say("version_title", { revision: count(version.revision) }));
-        setText(byId("version-key"), toLine(this.#name, NAME_CHARS_MAX));
+        setText(byId("version-key"), toName(this.#name, NAME_CHARS_MAX));
         setText(byId("version-facts"), isPut ? facts(version) : say("version_deleted"));
         showValue(byId("version-value"), isPut ? version : null);
         restore = isPut ? this.#restorer(version) : null;
