@@ -5,7 +5,7 @@ import { byId, setText } from "./dom.js";
 import * as editor from "./editor.js";
 import { parse } from "./source.js";
 import { readKey } from "./store.js";
-import { NAME_CHARS_MAX, facts, showValue } from "./version.js";
+import { NAME_CHARS_MAX, facts, showIndentedValue } from "./version.js";
 import { Versions } from "./versions.js";
 import { say } from "./words.js";
 
@@ -61,7 +61,7 @@ export function show() {
     shown = { name, version };
     setText(byId("key-name"), toName(name, NAME_CHARS_MAX));
     setText(byId("key-facts"), version ? facts(version) : say("key_absent"));
-    showValue(byId("key-value"), version);
+    showIndentedValue(byId("key-value"), byId("key-indent"), version);
     setText(byId("key-edit"), say(version ? "key_edit" : "key_create"));
     if (!version && document.activeElement === byId("key-delete")) byId("key-edit").focus();
     byId("key-delete").hidden = !version;

@@ -28,6 +28,7 @@ const EMBEDDED_FILES: &[(&str, &str, &str)] = &[
     ("flight.js", JS_CONTENT_TYPE, include_str!("flight.js")),
     ("folders.js", JS_CONTENT_TYPE, include_str!("folders.js")),
     ("history.js", JS_CONTENT_TYPE, include_str!("history.js")),
+    ("json.js", JS_CONTENT_TYPE, include_str!("json.js")),
     ("key.js", JS_CONTENT_TYPE, include_str!("key.js")),
     ("keys.css", CSS_CONTENT_TYPE, include_str!("keys.css")),
     ("keys.html", HTML_CONTENT_TYPE, include_str!("keys.html")),

@@ -2,18 +2,38 @@
 
 import { cut, field, toAscii } from "./bytes.js";
 import { setText, visible } from "./dom.js";
+import { indent, isStructured } from "./json.js";
 import { bytes, count, say } from "./words.js";
 
 /** The maximum number of characters shown of a value, on its own and in a list. */
-const VALUE_CHARS_MAX = 10_000;
+export const VALUE_CHARS_MAX = 10_000;
 const SUMMARY_CHARS_MAX = 80;
 
 /** The maximum number of characters shown of a key's name. */
 export const NAME_CHARS_MAX = 1000;
 
+/** The indented value of each version, or null if the value is not JSON. */
+const indentedValues = new WeakMap();
+
 /** Shows the value of `version` in `node`. Hides `node` if `version` is null or its value empty. */
 export function showValue(node, version) {
-    const text = version ? valueText(version, VALUE_CHARS_MAX) : "";
+    showLines(node, version ? valueText(version, VALUE_CHARS_MAX) : "");
+}
+
+/**
+ * Like `showValue`, but indents JSON while `checkbox` is checked. The checkbox is hidden if
+ * indenting would change nothing.
+ */
+export function showIndentedValue(node, checkbox, version) {
+    const indented = version && indentedValue(version);
+    checkbox.closest("label").hidden = !indented || indented === version.value.trimEnd();
+    checkbox.onchange = () => showIndentedValue(node, checkbox, version);
+    if (indented && checkbox.checked) showLines(node, indented);
+    else showValue(node, version);
+}
+
+/** Shows `text` in `node`, with its line breaks and tabs. Hides `node` if `text` is empty. */
+export function showLines(node, text) {
     node.hidden = text === "";
     setText(node, text.replace(/[^\n\t]+/g, visible));
 }
@@ -34,6 +54,15 @@ export function facts(version) {
         created: count(version.created_revision),
     });
     return version.lease ? `${all} ${say("key_lease", { lease: version.lease })}` : all;
+}
+
+/** The result is cached, because the page redraws often and a value can have a megabyte. */
+function indentedValue(version) {
+    if (!indentedValues.has(version)) {
+        const text = version.value ?? "";
+        indentedValues.set(version, isStructured(text) ? indent(text, VALUE_CHARS_MAX) : null);
+    }
+    return indentedValues.get(version);
 }
 
 function valueText(version, most) {

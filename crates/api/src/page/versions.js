@@ -4,7 +4,7 @@ import { field, toName } from "./bytes.js";
 import { showDifference, showNote } from "./difference.js";
 import { byId, element, keep, setText, visible } from "./dom.js";
 import { readHistory } from "./store.js";
-import { NAME_CHARS_MAX, facts, showValue, summary } from "./version.js";
+import { NAME_CHARS_MAX, facts, showIndentedValue, summary } from "./version.js";
 import { clock, count, say } from "./words.js";
 
 /** How many versions are listed at first, and how many more each click adds. */
@@ -104,7 +104,7 @@ export class Versions {
         setText(byId("version-title"), say("version_title", { revision: count(version.revision) }));
         setText(byId("version-key"), toName(this.#name, NAME_CHARS_MAX));
         setText(byId("version-facts"), isPut ? facts(version) : say("version_deleted"));
-        showValue(byId("version-value"), isPut ? version : null);
+        showIndentedValue(byId("version-value"), byId("version-indent"), isPut ? version : null);
         restore = isPut ? this.#restorer(version) : null;
         byId("version-restore").hidden = restore === null;
         const difference = byId("version-difference");

@@ -269,6 +269,7 @@ const TEXTS = {
         "{size}, versão {version}. Gravada na revisão {revision}, criada na {created}.",
     ],
     key_lease: ["It ends with lease {lease}.", "Expira com o lease {lease}."],
+    indent: ["Show the JSON indented", "Mostrar o JSON indentado"],
     key_deleted: ["deleted", "apagada"],
     leases: ["Leases", "Leases"],
     leases_none: ["No key with this prefix has a lease.", "Nenhuma chave com este prefixo tem lease."],
