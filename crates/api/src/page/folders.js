@@ -3,6 +3,7 @@
 import { field, toName } from "./bytes.js";
 import { byId, element, keep, setText } from "./dom.js";
 import { linkTo } from "./place.js";
+import { linkToPrefix, showTrail } from "./prefixes.js";
 import { count, say } from "./words.js";
 
 /**
@@ -10,8 +11,7 @@ import { count, say } from "./words.js";
  * `roots` are the prefixes to which the caller is limited.
  */
 export function show(page, { prefix, after, key }, roots) {
-    showLinks(byId("roots"), roots.map((root) => [root, toName(root)]));
-    showLinks(byId("trail"), trail(prefix, roots));
+    showTrail(prefix, roots);
     const folder = prefix.slice(0, prefix.lastIndexOf("/") + 1);
     const children = (page?.keys ?? []).map((child) => ({ ...child, path: field(child, "key") }));
     const update = (row, child) => updateChild(row, child, folder, key);
@@ -24,28 +24,6 @@ export function show(page, { prefix, after, key }, roots) {
     byId("page-next").href = linkTo({ after: children.at(-1)?.path ?? "" });
 }
 
-/** Returns the breadcrumbs for `prefix`: each readable folder above it, with its name. */
-function trail(prefix, roots) {
-    const steps = [["", say("all_keys")]];
-    for (const name of prefix.match(/[^/]*\/|[^/]+$/g) ?? []) {
-        steps.push([steps.at(-1)[0] + name, toName(name, 40)]);
-    }
-    return steps.filter(([path]) => mayRead(path, roots));
-}
-
-/** Whether a caller with the prefixes `roots` may read all keys that begin with `prefix`. */
-export function mayRead(prefix, roots) {
-    return roots.length === 0 || roots.some((root) => prefix.startsWith(root));
-}
-
-function showLinks(list, links) {
-    const update = ({ firstElementChild: link }, [prefix, name]) => {
-        link.href = linkTo({ prefix, after: "" });
-        setText(link, name);
-    };
-    keep(list, links, ([prefix]) => prefix, () => element("li", "", element("a", "")), update);
-}
-
 function makeChild() {
     return element("li", "", element("a", "", element("code", "")), element("span", "aside"));
 }
@@ -53,7 +31,7 @@ function makeChild() {
 function updateChild(row, child, folder, openKey) {
     const link = row.firstElementChild;
     link.className = child.folder ? "is-folder" : "";
-    link.href = linkTo(child.folder ? { prefix: child.path, after: "" } : { key: child.path });
+    link.href = child.folder ? linkToPrefix(child.path) : linkTo({ key: child.path });
     link.setAttribute("aria-current", String(!child.folder && child.path === openKey));
     setText(link.firstElementChild, toName(child.path.slice(folder.length) || child.path));
     const revision = say("revision", { revision: count(child.revision) });

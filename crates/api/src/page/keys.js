@@ -7,16 +7,18 @@
 //
 // Each response is one short page, so the size of the store does not matter.
 
-import { fromText, toName, toText, toUrl } from "./bytes.js";
-import { byId, setText, visible } from "./dom.js";
+import { fromText, toText, toUrl } from "./bytes.js";
+import { byId, setText } from "./dom.js";
 import * as editor from "./editor.js";
 import * as folders from "./folders.js";
+import { showConnection, showViews } from "./header.js";
 import * as key from "./key.js";
 import { offerLanguages } from "./language.js";
 import { showLeases, showLocks } from "./leases.js";
 import { linkTo, place } from "./place.js";
+import { linkToPrefix, mayRead, rootsOf, showRoots } from "./prefixes.js";
 import { get } from "./source.js";
-import { bytes, count, names, percent, say } from "./words.js";
+import { bytes, count, percent, say } from "./words.js";
 
 /** The pause between two reads of the store. */
 const PAUSE_MS = 2000;
@@ -38,10 +40,10 @@ async function refresh() {
         if (mine !== round) return;
         show(state);
         const name = state.where.key;
-        await key.follow(folders.mayRead(name, state.roots) ? name : "");
+        await key.follow(mayRead(name, state.roots) ? name : "");
         showConnection(null);
     } catch (error) {
-        if (mine === round) showConnection(error);
+        if (mine === round) showConnection(error, "keys_failed");
     }
     if (mine === round) timer = setTimeout(refresh, PAUSE_MS);
 }
@@ -51,14 +53,14 @@ async function refresh() {
  */
 async function read() {
     const caller = await get("../caller");
-    const roots = [...caller.prefixes, ...caller.read_prefixes].map(fromText);
+    const roots = rootsOf(caller);
     if (roots.length > 0 && place().prefix === "") {
         history.replaceState(null, "", linkTo({ prefix: roots[0] }));
         showPrefix();
     }
     const where = place();
-    const mayRead = folders.mayRead(where.prefix, roots);
-    const below = (path) => (mayRead ? get(`../${path}&prefix=${toUrl(where.prefix)}`) : null);
+    const isReadable = mayRead(where.prefix, roots);
+    const below = (path) => (isReadable ? get(`../${path}&prefix=${toUrl(where.prefix)}`) : null);
     const [store, keys, leases, locks] = await Promise.all([
         get(`../store?counts=${roots.length === 0}`),
         below(`keys?folders=true&values=false&limit=${KEYS_MAX}&after=${toUrl(where.after)}`),
@@ -70,10 +72,8 @@ async function read() {
 
 function show({ caller, roots, where, store, keys, leases, locks }) {
     byId("main").hidden = false;
-    byId("view-cluster").hidden = roots.length > 0;
-    const prefixes = names(roots.map((root) => toName(root)));
-    const note = roots.length > 0 ? say("keys_limited", { name: caller.name, prefixes }) : "";
-    setText(byId("headline-note"), note);
+    showViews(roots);
+    showRoots(caller, "keys_limited");
     showStore(store);
     editor.permit(caller);
     byId("key-new").hidden = !editor.mayWrite(where.prefix);
@@ -99,24 +99,13 @@ function showStore(store) {
     }
 }
 
-/** Shows whether the page is up to date. `error` is the reason why it is not, or null. */
-function showConnection(error) {
-    byId("connection").className = error ? "" : "is-live";
-    setText(byId("connection"), say(error ? "keys_old" : "live"));
-    byId("lost").hidden = !error;
-    document.body.classList.toggle("is-old", error !== null);
-    if (!error) return;
-    const reason = visible(error.message || say("no_answer"));
-    setText(byId("lost-detail"), say("keys_failed", { reason }));
-}
-
 function showPrefix() {
     byId("find-prefix").value = toText(place().prefix);
 }
 
 byId("find").addEventListener("submit", (event) => {
     event.preventDefault();
-    location.hash = linkTo({ prefix: fromText(byId("find-prefix").value), after: "" });
+    location.hash = linkToPrefix(fromText(byId("find-prefix").value));
 });
 
 byId("key-new").addEventListener("click", () => {
