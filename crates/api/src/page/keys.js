@@ -3,7 +3,8 @@
 //
 //   folders.js  the keys below a prefix     leases.js    leases and locks
 //   key.js      one key, live               versions.js  its history
-//   editor.js   changes a key
+//   editor.js   changes a key               sizes.js     the sizes of folders
+//   search.js   finds keys by a part of their name
 //
 // Each response is one short page, so the size of the store does not matter.
 
@@ -17,6 +18,8 @@ import { offerLanguages } from "./language.js";
 import { showLeases, showLocks } from "./leases.js";
 import { linkTo, place } from "./place.js";
 import { linkToPrefix, mayRead, rootsOf, showRoots } from "./prefixes.js";
+import * as search from "./search.js";
+import * as sizes from "./sizes.js";
 import { get } from "./source.js";
 import { bytes, count, percent, say } from "./words.js";
 
@@ -31,6 +34,9 @@ const ROWS_MAX = 10;
 let round = 0;
 let timer = 0;
 
+/** The result of `read` that is on the screen. */
+let shown = null;
+
 async function refresh() {
     clearTimeout(timer);
     const mine = ++round;
@@ -39,6 +45,7 @@ async function refresh() {
         const state = await read();
         if (mine !== round) return;
         show(state);
+        if (state.keys) sizes.refresh(state.where.prefix, state.store.revision, showFolder);
         const name = state.where.key;
         await key.follow(mayRead(name, state.roots) ? name : "");
         showConnection(null);
@@ -56,31 +63,40 @@ async function read() {
     const roots = rootsOf(caller);
     if (roots.length > 0 && place().prefix === "") {
         history.replaceState(null, "", linkTo({ prefix: roots[0] }));
-        showPrefix();
+        showFields();
     }
     const where = place();
     const isReadable = mayRead(where.prefix, roots);
     const below = (path) => (isReadable ? get(`../${path}&prefix=${toUrl(where.prefix)}`) : null);
+    const isSearch = isReadable && where.search !== "";
+    if (!isSearch) search.forget();
+    const children = `keys?folders=true&values=false&limit=${KEYS_MAX}&after=${toUrl(where.after)}`;
     const [store, keys, leases, locks] = await Promise.all([
         get(`../store?counts=${roots.length === 0}`),
-        below(`keys?folders=true&values=false&limit=${KEYS_MAX}&after=${toUrl(where.after)}`),
+        isSearch ? search.find(where, KEYS_MAX) : below(children),
         below(`store/leases?limit=${ROWS_MAX}`),
         below(`store/locks?limit=${ROWS_MAX}`),
     ]);
     return { caller, roots, where, store, keys, leases, locks };
 }
 
-function show({ caller, roots, where, store, keys, leases, locks }) {
+function show(state) {
+    const { caller, roots, where, store, leases, locks } = state;
+    shown = state;
     byId("main").hidden = false;
     showViews(roots);
     showRoots(caller, "keys_limited");
     showStore(store);
     editor.permit(caller);
     byId("key-new").hidden = !editor.mayWrite(where.prefix);
-    folders.show(keys, where, roots);
+    showFolder();
     showLeases(leases);
     showLocks(locks);
     key.show();
+}
+
+function showFolder() {
+    folders.show(shown.keys, shown.where, shown.roots);
 }
 
 function showStore(store) {
@@ -88,8 +104,8 @@ function showStore(store) {
     setText(byId("fill"), store.is_full ? say("store_full") : percent(part));
     byId("fill-bar").value = part;
     byId("fill-bar").classList.toggle("is-full", store.is_full);
-    const sizes = { used: bytes(store.bytes), all: bytes(store.bytes_max) };
-    setText(byId("fill-note"), say("store_bytes", sizes));
+    const facts = { used: bytes(store.bytes), all: bytes(store.bytes_max) };
+    setText(byId("fill-note"), say("store_bytes", facts));
     setText(byId("revision"), count(store.revision));
     const first = count(Math.max(store.compacted_revision, 1));
     setText(byId("revision-note"), say("store_history", { first, size: bytes(store.history_bytes) }));
@@ -99,13 +115,24 @@ function showStore(store) {
     }
 }
 
-function showPrefix() {
+function showFields() {
     byId("find-prefix").value = toText(place().prefix);
+    byId("search-text").value = toText(place().search);
 }
 
 byId("find").addEventListener("submit", (event) => {
     event.preventDefault();
     location.hash = linkToPrefix(fromText(byId("find-prefix").value));
+});
+
+byId("search").addEventListener("submit", (event) => {
+    event.preventDefault();
+    const text = fromText(byId("search-text").value);
+    const isRepeated = text === place().search && place().after === "";
+    if (text !== "") setText(byId("search-note"), say("searching"));
+    search.forget();
+    if (isRepeated) refresh();
+    else location.hash = linkTo({ search: text, after: "" });
 });
 
 byId("key-new").addEventListener("click", () => {
@@ -115,6 +142,8 @@ byId("key-new").addEventListener("click", () => {
 });
 
 editor.start((name) => {
+    search.forget();
+    sizes.expire();
     if (name === place().key) refresh();
     else location.hash = linkTo({ key: name });
 });
@@ -123,14 +152,14 @@ let shownKey = place().key;
 addEventListener("hashchange", async () => {
     const isOtherKey = place().key !== shownKey;
     shownKey = place().key;
-    showPrefix();
+    showFields();
     await refresh();
     // On a phone the value is below the list.
     if (isOtherKey) byId("key-card").scrollIntoView({ block: "nearest" });
 });
 document.addEventListener("visibilitychange", refresh);
 
-showPrefix();
+showFields();
 offerLanguages(() => {
     document.title = say("title", { headline: say("view_keys"), cluster: "paxosd" });
     refresh();

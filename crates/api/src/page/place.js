@@ -1,13 +1,19 @@
-// The navigation state of the page of the keys. It is stored in the URL's fragment, so that links
-// and the back button work.
+// The navigation state of a page. It is stored in the URL's fragment, so that links and the back
+// button work.
 
 import { fromUrl, toUrl } from "./bytes.js";
 
-/** Returns the `prefix`, the key `after` which the list starts, and the open `key`, as bytes. */
+/**
+ * Returns the navigation state. Each part is in bytes, and is empty if it is not set.
+ *
+ * All pages have a `prefix`. The page of the keys has the key `after` which the list starts, the
+ * open `key`, and the text to `search` for.
+ */
 export function place() {
     const pairs = location.hash.slice(1).split("&").map((pair) => pair.split("="));
     const part = (name) => fromUrl(pairs.find(([it]) => it === name)?.[1] ?? "");
-    return { prefix: part("prefix"), after: part("after"), key: part("key") };
+    const names = ["prefix", "after", "key", "search"];
+    return Object.fromEntries(names.map((name) => [name, part(name)]));
 }
 
 /** Returns a link to the current navigation state, with `changes` applied. */

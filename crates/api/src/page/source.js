@@ -102,16 +102,21 @@ export function parse(text) {
 
 /**
  * Fetches JSON from a path relative to this page. On failure, throws an error with the node's
- * reason as its message, and the HTTP `status`.
+ * reason as its message, the HTTP `status`, and the `problem` document.
+ *
+ * `signal` cancels the request, and `decode` converts the text of a successful response.
  */
-export async function get(path) {
-    const answer = await fetch(path, { signal: AbortSignal.timeout(SILENCE_MS_MAX) }).catch(() => null);
+export async function get(path, { signal, decode = parse } = {}) {
+    const timeout = AbortSignal.timeout(SILENCE_MS_MAX);
+    const options = { signal: signal ? AbortSignal.any([signal, timeout]) : timeout };
+    const answer = await fetch(path, options).catch(() => null);
     if (!answer) throw new Error();
     const text = await answer.text();
-    if (answer.ok) return parse(text);
+    if (answer.ok) return decode(text);
     const isProblem = answer.headers.get("Content-Type")?.includes("json");
-    const error = new Error(reasonOf(answer.status, isProblem ? JSON.parse(text) : {}));
-    throw Object.assign(error, { status: answer.status });
+    const problem = isProblem ? JSON.parse(text) : {};
+    const error = new Error(reasonOf(answer.status, problem));
+    throw Object.assign(error, { status: answer.status, problem });
 }
 
 /** Returns the message for the user from a problem document. */
