@@ -42,3 +42,33 @@ export function indent(text, most) {
     }
     return cut(result, most);
 }
+
+/**
+ * Parses the JSON `text`, but returns each member called `name` as a string with its source text,
+ * so that its numbers keep all their digits.
+ */
+export function parseKeepingSource(text, name) {
+    const tokens = text.matchAll(TOKEN);
+    const quotedName = JSON.stringify(name);
+    let result = "";
+    let previous = "";
+    for (const [token] of tokens) {
+        result += token;
+        if (token === ":" && previous === quotedName) result += JSON.stringify(takeValue(tokens));
+        previous = token;
+    }
+    return JSON.parse(result);
+}
+
+/** Takes the tokens of one value from the iterator `tokens`, and returns them as one text. */
+function takeValue(tokens) {
+    let source = "";
+    let depth = 0;
+    do {
+        const [token] = tokens.next().value;
+        source += token;
+        if (opens(token)) depth += 1;
+        if (closes(token)) depth -= 1;
+    } while (depth > 0);
+    return source;
+}

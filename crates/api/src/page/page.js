@@ -198,13 +198,15 @@ function showMotion() {
     setText(byId("motion"), say(isPaused ? "play_motion" : "pause_motion"));
 }
 
-/** Points the link to the page of the keys at a client node, whose API port serves the keys. */
+/** Points the links to the other views at a client node, whose API port serves their data. */
 function showViews() {
     const isHere = cluster.send === "send" && !cluster.controls;
     const client = cluster.nodes.find((node) => node.role === "client" && node.healthy);
     const base = isHere ? "." : lanes.link(client?.api) && client.api;
-    byId("view-keys").hidden = !base;
-    if (base) byId("view-keys").href = `${base}/page/keys.html`;
+    for (const view of ["keys", "events"]) {
+        byId(`view-${view}`).hidden = !base;
+        if (base) byId(`view-${view}`).href = `${base}/page/${view}.html`;
+    }
 }
 
 byId("kill-leader").addEventListener("click", () => lanes.order("kill", cluster.leader.name));

@@ -7,12 +7,13 @@ import { fromUrl, toUrl } from "./bytes.js";
  * Returns the navigation state. Each part is in bytes, and is empty if it is not set.
  *
  * All pages have a `prefix`. The page of the keys has the key `after` which the list starts, the
- * open `key`, and the text to `search` for.
+ * open `key`, and the text to `search` for. The page of the events begins with the `last` so many
+ * events.
  */
 export function place() {
     const pairs = location.hash.slice(1).split("&").map((pair) => pair.split("="));
     const part = (name) => fromUrl(pairs.find(([it]) => it === name)?.[1] ?? "");
-    const names = ["prefix", "after", "key", "search"];
+    const names = ["prefix", "after", "key", "search", "last"];
     return Object.fromEntries(names.map((name) => [name, part(name)]));
 }
 

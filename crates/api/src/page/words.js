@@ -425,6 +425,45 @@ const TEXTS = {
     delete_done: ["Deleted in revision {revision}.", "Chave apagada na revisão {revision}."],
     put_already: ["The key already has this value.", "A chave já tem este valor."],
     delete_already: ["The key is already deleted.", "A chave já foi apagada."],
+
+    // The page of the events.
+    view_events: ["Events", "Eventos"],
+    not_updating: ["Not updating", "Sem atualização"],
+    events_limited: [
+        "As {name}, you see the events that begin with {prefixes}.",
+        "Como {name}, você vê os eventos que começam com {prefixes}.",
+    ],
+    events_hint: ["A prefix, such as orders/", "Um prefixo, como pedidos/"],
+    events_last: ["Newest", "Últimos"],
+    events_follow: ["Follow new events", "Acompanhar novos"],
+    events_older: ["Older events", "Eventos mais antigos"],
+    events_none: ["There is no event with this prefix.", "Não há eventos com este prefixo."],
+    events_none_yet: [
+        "The newest part of the list has no event with this prefix.",
+        "A parte mais recente da lista não tem eventos com este prefixo.",
+    ],
+    events_all: ["There are no older events.", "Não há eventos mais antigos."],
+    events_deleted: [
+        "The list begins at index {index}. Earlier values are no longer kept.",
+        "A lista começa no índice {index}. Os valores anteriores não são mais guardados.",
+    ],
+    events_gap: [
+        "Events before index {index} may be missing: the list no longer has the values that this " +
+            "page had yet to read. The page has started again with the newest events.",
+        "Podem faltar eventos antes do índice {index}: a lista não tem mais os valores que esta " +
+            "página ainda ia ler. A página recomeçou com os eventos mais recentes.",
+    ],
+    events_replaced: [
+        "A restore has replaced the list, so events that you saw here may be lost. The page has " +
+            "started again with the newest events.",
+        "Uma restauração substituiu a lista, e eventos que você viu aqui podem ter sido perdidos. " +
+            "A página recomeçou com os eventos mais recentes.",
+    ],
+    events_forbidden: ["You may not read these events.", "Você não pode ler estes eventos."],
+    events_failed: [
+        "The events cannot be read: {reason}",
+        "Não foi possível ler os eventos: {reason}",
+    ],
 };
 
 let language = chosen();
