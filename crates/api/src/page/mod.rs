@@ -1,5 +1,5 @@
-//! The pages that show the cluster and the keys in a browser. Their files are embedded in the
-//! binary.
+//! The pages that show the cluster, the keys, the events and the load in a browser. Their files are
+//! embedded in the binary.
 
 use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION};
@@ -42,6 +42,7 @@ const EMBEDDED_FILES: &[(&str, &str, &str)] = &[
     ("language.js", JS_CONTENT_TYPE, include_str!("language.js")),
     ("leaders.js", JS_CONTENT_TYPE, include_str!("leaders.js")),
     ("leases.js", JS_CONTENT_TYPE, include_str!("leases.js")),
+    ("loads.js", JS_CONTENT_TYPE, include_str!("loads.js")),
     ("machines.js", JS_CONTENT_TYPE, include_str!("machines.js")),
     ("news.js", JS_CONTENT_TYPE, include_str!("news.js")),
     ("page.css", CSS_CONTENT_TYPE, include_str!("page.css")),
@@ -55,6 +56,9 @@ const EMBEDDED_FILES: &[(&str, &str, &str)] = &[
     ("slots.js", JS_CONTENT_TYPE, include_str!("slots.js")),
     ("source.js", JS_CONTENT_TYPE, include_str!("source.js")),
     ("store.js", JS_CONTENT_TYPE, include_str!("store.js")),
+    ("top.css", CSS_CONTENT_TYPE, include_str!("top.css")),
+    ("top.html", HTML_CONTENT_TYPE, include_str!("top.html")),
+    ("top.js", JS_CONTENT_TYPE, include_str!("top.js")),
     ("values.js", JS_CONTENT_TYPE, include_str!("values.js")),
     ("version.js", JS_CONTENT_TYPE, include_str!("version.js")),
     ("versions.js", JS_CONTENT_TYPE, include_str!("versions.js")),

@@ -203,7 +203,7 @@ function showViews() {
     const isHere = cluster.send === "send" && !cluster.controls;
     const client = cluster.nodes.find((node) => node.role === "client" && node.healthy);
     const base = isHere ? "." : lanes.link(client?.api) && client.api;
-    for (const view of ["keys", "events"]) {
+    for (const view of ["keys", "events", "top"]) {
         byId(`view-${view}`).hidden = !base;
         if (base) byId(`view-${view}`).href = `${base}/page/${view}.html`;
     }

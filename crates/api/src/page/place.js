@@ -8,12 +8,12 @@ import { fromUrl, toUrl } from "./bytes.js";
  *
  * All pages have a `prefix`. The page of the keys has the key `after` which the list starts, the
  * open `key`, and the text to `search` for. The page of the events begins with the `last` so many
- * events.
+ * events. The page of the load can show one `caller`, and has an order to `sort` by.
  */
 export function place() {
     const pairs = location.hash.slice(1).split("&").map((pair) => pair.split("="));
     const part = (name) => fromUrl(pairs.find(([it]) => it === name)?.[1] ?? "");
-    const names = ["prefix", "after", "key", "search", "last"];
+    const names = ["prefix", "after", "key", "search", "last", "caller", "sort"];
     return Object.fromEntries(names.map((name) => [name, part(name)]));
 }
 

@@ -464,6 +464,76 @@ const TEXTS = {
         "The events cannot be read: {reason}",
         "Não foi possível ler os eventos: {reason}",
     ],
+
+    // The page of the load.
+    view_top: ["Load", "Carga"],
+    top_note: [
+        "Rates are averages over the last {seconds} s. Client nodes: {nodes}.",
+        "As taxas são médias dos últimos {seconds} s. Nós client: {nodes}.",
+    ],
+    top_missing: [
+        "The figures lack the load of {nodes}.",
+        "Os números não incluem a carga de {nodes}.",
+    ],
+    top_estimate: [
+        "These are estimates: callers or folders with little load were merged, so each row is a " +
+            "lower bound.",
+        "São estimativas: chamadores ou pastas com pouca carga foram agrupados, e cada linha é um " +
+            "limite inferior.",
+    ],
+    top_failed: ["The load cannot be read: {reason}", "Não foi possível ler a carga: {reason}"],
+    top_unauthorized: [
+        "The node has not accepted your credentials. Sign in as an administrator to see the load.",
+        "O nó não aceitou suas credenciais. Entre como administrador para ver a carga.",
+    ],
+    top_forbidden: [
+        "Only an administrator may see the load, because it names the callers and folders of all teams.",
+        "Só um administrador pode ver a carga, pois ela mostra os chamadores e as pastas de todas as equipes.",
+    ],
+    top_unavailable: [
+        "This address does not report the load. Open the page at the API port of a client node. " +
+            "If this is such a port, the node needs an upgrade.",
+        "Este endereço não informa a carga. Abra a página na porta da API de um nó client. Se esta " +
+            "já é essa porta, o nó precisa ser atualizado.",
+    ],
+    top_per_second: ["{size} per second", "{size} por segundo"],
+    top_open_watches: ["Open watches", "Watches abertos"],
+    top_stream_count: ["streams: {count}", "streams: {count}"],
+    top_store: ["Size of the store", "Armazenamento"],
+    top_store_note: [
+        "of {limit}; keys: {count}; history: {history}",
+        "de {limit}; chaves: {count}; histórico: {history}",
+    ],
+    top_list: ["Size of the list", "Tamanho da lista"],
+    top_list_note: ["values: {count}", "valores: {count}"],
+    top_only: ["Only the load of", "Só a carga de"],
+    top_all_callers: ["Show all callers", "Mostrar todos"],
+    top_sort: ["Sort by", "Ordenar por"],
+    top_by_calls: ["calls", "chamadas"],
+    top_by_writes: ["writes", "gravações"],
+    top_by_reads: ["reads", "leituras"],
+    top_by_bytes: ["bytes per second", "bytes por segundo"],
+    top_by_watches: ["watches", "watches"],
+    top_by_size: ["size", "tamanho"],
+    top_prefixes: ["By prefix", "Por prefixo"],
+    top_prefixes_column: ["Prefix", "Prefixo"],
+    top_prefixes_none: ["There are no keys and no load here.", "Não há chaves nem carga aqui."],
+    top_browse: ["Browse these keys", "Ver estas chaves"],
+    top_callers: ["By caller", "Por chamador"],
+    top_callers_column: ["Caller", "Chamador"],
+    top_callers_none: ["No caller is active here.", "Nenhum chamador está ativo aqui."],
+    top_writes: ["Writes/s", "Gravações/s"],
+    top_reads: ["Reads/s", "Leituras/s"],
+    top_written: ["Written/s", "Gravado/s"],
+    top_read: ["Read/s", "Lido/s"],
+    top_watches: ["Watches", "Watches"],
+    top_streams: ["Streams", "Streams"],
+    top_size: ["Size", "Tamanho"],
+    top_kind_keys: ["Keys directly in this folder", "Chaves diretamente nesta pasta"],
+    top_kind_list: ["Values without a name", "Valores sem nome"],
+    top_kind_leases: ["Leases", "Leases"],
+    top_kind_other: ["Other prefixes", "Outros prefixos"],
+    top_other_callers: ["Other callers", "Outros chamadores"],
 };
 
 let language = chosen();
