@@ -102,7 +102,8 @@ function show() {
     const keyOf = (event) => `${event.index} ${event.time} ${event.name}`;
     keep(byId("events"), feed?.events ?? [], keyOf, makeRow, updateRow);
     setText(byId("events-gap"), gapNote(feed?.gap));
-    setText(byId("events-note"), isRefused ? say("events_failed", { reason: reasonText(failure) }) : endNote());
+    const note = isRefused ? say("events_failed", { reason: reasonText(failure) }) : endNote();
+    setText(byId("events-note"), note);
     const hasOlder = Boolean(feed?.hasOlder);
     if (!hasOlder && document.activeElement === byId("events-older")) byId("events-card").focus();
     byId("events-older").hidden = !hasOlder;
@@ -110,7 +111,8 @@ function show() {
 
 function gapNote(problem) {
     if (!problem) return "";
-    return say(problem.replaced ? "events_replaced" : "events_gap", { index: count(problem.resume_index) });
+    if (problem.replaced) return say("events_replaced");
+    return say("events_gap", { index: count(problem.resume_index) });
 }
 
 /** Says what lies beyond the oldest event on the screen. */

@@ -62,21 +62,13 @@ function onCluster(next) {
         const isNew = cluster?.leader?.id !== leader.id && cluster !== null;
         if (isNew) notify(say("new_leader", { node: leaderName(next) }));
     }
-    if (cluster === null && !next.controls) moveDemonstrationDown();
+    // Outside `paxosd dev`, the reader operates a real cluster, so what has happened comes before
+    // the demonstration. Moving the element also changes the order for the keyboard.
+    if (cluster === null && !next.controls) byId("way-card").before(byId("recent"));
     cluster = next;
     ways.see(next);
     figures.add(next);
     show();
-}
-
-/**
- * Outside `paxosd dev`, the reader operates a real cluster. So recent events come before the
- * animation, and the form that writes a value comes after it. The elements are moved, and not
- * reordered by a style, so that the keyboard and screen readers follow the same order.
- */
-function moveDemonstrationDown() {
-    byId("way-card").before(byId("recent"));
-    byId("way-card").append(byId("send"));
 }
 
 function onEvent(event) {

@@ -433,7 +433,7 @@ const TEXTS = {
         "As {name}, you see the events that begin with {prefixes}.",
         "Como {name}, você vê os eventos que começam com {prefixes}.",
     ],
-    events_hint: ["A prefix, such as orders/", "Um prefixo, como pedidos/"],
+    events_hint: ["Prefix, e.g. orders/", "Prefixo, ex.: loja/"],
     events_last: ["Newest", "Últimos"],
     events_follow: ["Follow new events", "Acompanhar novos"],
     events_older: ["Older events", "Eventos mais antigos"],
@@ -469,7 +469,7 @@ const TEXTS = {
     view_top: ["Load", "Carga"],
     top_note: [
         "Rates are averages over the last {seconds} s. Client nodes: {nodes}.",
-        "As taxas são médias dos últimos {seconds} s. Nós client: {nodes}.",
+        "As taxas são médias dos últimos {seconds} s. Nós do tipo client: {nodes}.",
     ],
     top_missing: [
         "The figures lack the load of {nodes}.",
