@@ -3,7 +3,7 @@
 # states that are hard to cause. Screenshots are in target/browser afterwards.
 #
 #   tests/browser/run.sh [ARGUMENT OF PYTEST...]     PAXOSD_BIN: the paxosd to test; default a built one
-#   tests/browser/run.sh picture                     also renews the picture in the README
+#   tests/browser/run.sh picture                     also renews the pictures in the README and the manual
 #   tests/browser/run.sh lint                        only checks all Python with ruff and mypy
 set -euo pipefail
 
@@ -41,4 +41,7 @@ if [[ ${1:-} == picture ]]; then
     shift
 fi
 "$venv/bin/pytest" "$@"
-[[ -z $picture ]] || cp "$PICTURES/readme.png" "$root/docs/images/page.png"
+if [[ -n $picture ]]; then
+    cp "$PICTURES/readme.png" "$root/docs/images/page.png"
+    cp "$PICTURES/load.png" "$root/docs/images/page-load.png"
+fi
