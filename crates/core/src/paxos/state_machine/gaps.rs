@@ -57,7 +57,9 @@ impl Gaps {
     }
 
     /// Returns how many values there are after the index `after`, up to and including `last`.
-    pub(crate) fn values_between(&self, after: Index, last: Index) -> u64 {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn values_between(&self, after: Index, last: Index) -> u64 {
         self.values_through(last).saturating_sub(self.values_through(after))
     }
 
