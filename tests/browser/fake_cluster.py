@@ -51,6 +51,7 @@ class Cluster:
         self.machines: list[Json] = []
         self.rates: Json = {"writes_per_s": None, "reads_per_s": None}
         self.controls = True
+        self.lists: dict[str, dict[str, int]] = {}
         self.send: str | None = "send"
         self.seq = 0
         self.slot = 2
@@ -204,6 +205,7 @@ class Cluster:
                 "values": self.values[-10:],
                 "findings": self.findings,
                 "controls": self.controls,
+                "lists": self.lists,
             }
 
     def stream(self) -> Iterator[tuple[str, Json]]:

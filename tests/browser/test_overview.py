@@ -27,6 +27,6 @@ def test_the_list_is_counted_by_the_learners_that_can(visit: Visit, serve: Serve
     newer["delivered_index"] = older["delivered_index"] = 11_000_000_000_002
     page = visit(server.url)
     expect(page.locator("#stored")).to_have_text("11,000,000,000,002")
-    newer["value_count"] = 2
+    server.cluster.lists = {newer["name"]: {"values": 2, "log_bytes": 4096}}
     expect(page.locator("#stored")).to_have_text("2")
     expect(page.locator("#lane-learner .note").first).to_have_text("2 values")

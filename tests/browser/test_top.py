@@ -45,7 +45,7 @@ TOP: Json = {
     ],
     "prefixes": [
         {"name": "orders/", "kind": "folder", "keys": 91200, "bytes": 48e6, **load(1130, 2210, 3)},
-        {"name": "/registry/", "kind": "folder", "keys": 5120, "bytes": 21e6, **load(96, 970, 212)},
+        {"name": "/registry/pods/", "kind": "folder", "keys": 5120, "bytes": 21e6, **load(96, 970, 212)},
         {"name": "", "kind": "keys", "keys": 3, "bytes": 420, **load(0, 40)},
         {"name": "", "kind": "leases", **UNKNOWN_SIZE, **load(24, 0)},
         {"name": "", "kind": "list", **UNKNOWN_SIZE, **load(4.5, 0)},
@@ -56,7 +56,7 @@ TOP: Json = {
         "history_bytes": 12_000_000,
         "bytes_max": 2**31,
         "list_values": 4321,
-        "list_bytes": 43_000_000,
+        "log_bytes": 43_000_000,
     },
 }
 
@@ -73,11 +73,11 @@ def test_it_polls_sorts_and_narrows_the_load(visit: Visit, serve: Serve, picture
     expect(page.locator("#writes")).to_have_text("7")
     page.get_by_label("Sort by").select_option("size")
     expect(page.locator("#prefixes .is-ranked")).to_have_text(["Size"])
-    page.get_by_role("link", name="/registry/").click()
-    expect(page.locator("#browse")).to_have_attribute("href", "keys.html#prefix=/registry/")
+    page.get_by_role("link", name="/registry/pods/").click()
+    expect(page.locator("#browse")).to_have_attribute("href", "keys.html#prefix=/registry/pods/")
     page.get_by_role("link", name="apiserver").click()
     expect(page.locator("#caller-name")).to_have_text("apiserver")
-    assert queries[-1] == {"sort": "size", "prefix": "/registry/", "caller": "apiserver"}
+    assert queries[-1] == {"sort": "size", "prefix": "/registry/pods/", "caller": "apiserver"}
     page.get_by_role("link", name="Show all callers").click()
     expect(page.locator("#one-caller")).to_be_hidden()
 

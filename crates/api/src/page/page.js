@@ -65,6 +65,7 @@ function onCluster(next) {
     // Outside `paxosd dev`, the reader operates a real cluster, so what has happened comes before
     // the demonstration. Moving the element also changes the order for the keyboard.
     if (cluster === null && !next.controls) byId("way-card").before(byId("recent"));
+    for (const node of next.nodes) node.value_count = next.lists?.[node.name]?.values;
     cluster = next;
     ways.see(next);
     figures.add(next);

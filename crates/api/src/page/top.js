@@ -88,8 +88,8 @@ function showTotals({ total, store }) {
         limit: size(store?.bytes_max),
     };
     showFigure("store", size(store?.bytes), store ? say("top_store_note", keys) : "");
-    const values = say("top_list_note", { count: count(store?.list_values) });
-    showFigure("list", size(store?.list_bytes), store ? values : "");
+    const log = say("top_list_note", { size: size(store?.log_bytes) });
+    showFigure("list", count(store?.list_values), store ? log : "");
 }
 
 function showFigure(name, figure, note) {
