@@ -88,7 +88,7 @@ fn every_setting_is_in_the_configuration() {
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"._/-".contains(it));
         let is_setting = |word: &&str| {
             let (section, key) = word.split_once('.').unwrap_or_default();
-            let is_file = ["yaml", "json", "crt", "key", "lock"].iter().any(|it| key.ends_with(it));
+            let is_file = FILE_ENDINGS.iter().any(|ending| key.ends_with(ending));
             config.get(section).is_some_and(serde_json::Value::is_object) && !is_file
         };
         let words = words.map(|word| word.trim_end_matches('.')).filter(is_setting);
@@ -99,6 +99,9 @@ fn every_setting_is_in_the_configuration() {
         config.pointer(&pointer).is_none().then(|| "there is no such setting".to_owned())
     });
 }
+
+/// A word such as `events.css` is the name of a file, not a setting of the section `events`.
+const FILE_ENDINGS: [&str; 8] = ["yaml", "json", "crt", "key", "lock", "css", "html", "js"];
 
 /// Stands for what a message fills in. It is a valid name, path and number.
 const PLACEHOLDER: &str = "1";
