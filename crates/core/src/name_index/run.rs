@@ -315,12 +315,13 @@ mod tests {
 
     impl RunFile for CountingFile {
         fn length(&self) -> io::Result<u64> {
-            Ok(self.bytes.len().try_into().unwrap())
+            self.bytes.len().try_into().map_err(io::Error::other)
         }
 
         fn read_into(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
             self.reads.set(self.reads.get() + 1);
-            buffer.copy_from_slice(&self.bytes[offset.try_into().unwrap()..][..buffer.len()]);
+            let offset: usize = offset.try_into().map_err(io::Error::other)?;
+            buffer.copy_from_slice(&self.bytes[offset..][..buffer.len()]);
             Ok(())
         }
     }
