@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
@@ -58,6 +59,9 @@ def test_the_page_of_the_cluster_leads_to_a_value_and_its_changes(
     expect(page.locator("#key-facts")).to_have_text("This key does not exist.")
     store.put("config/web/port", "443")
     expect(page.locator("#key-value")).to_have_text("443")
+    # A watch does not carry the caller, so the page reads it afterwards.
+    expect(page.locator("#key-facts")).to_contain_text(re.compile(r"Changed at .* by admin\.$"))
+    expect(page.locator("#versions .aside")).to_contain_text(["admin, "] * 3)
     expect(page.locator("#versions button > :first-child")).to_have_text(["443", "deleted", "8080"])
     page.locator("#trail").get_by_role("link", name="config/").click()
     expect(page.locator("#children code")).to_have_text(["db", "web/"])

@@ -1495,6 +1495,9 @@ components:
             key: {type: string}
             key_base64: {$ref: "#/components/schemas/Base64"}
             revision: {$ref: "#/components/schemas/Count"}
+            time: {$ref: "#/components/schemas/VersionTime"}
+            caller: {$ref: "#/components/schemas/VersionCaller"}
+            cause: {$ref: "#/components/schemas/VersionCause"}
     KeyEvent:
       description: One event of a watch of keys. A block without `data` is no event.
       type: object
@@ -1548,6 +1551,23 @@ components:
         created_revision: {$ref: "#/components/schemas/Count"}
         version: {$ref: "#/components/schemas/Count"}
         lease: {type: integer, format: int64}
+        time: {$ref: "#/components/schemas/VersionTime"}
+        caller: {$ref: "#/components/schemas/VersionCaller"}
+        cause: {$ref: "#/components/schemas/VersionCause"}
+    VersionTime:
+      description: >-
+        When the version was written, by the leader's clock. It is absent if it is unknown, and in
+        watches and the results of transactions.
+      type: string
+      format: date-time
+    VersionCaller:
+      description: >-
+        The user, token or certificate that wrote the version. For a caller without a name, it is
+        the address, which only administrators see.
+      type: string
+    VersionCause:
+      description: Why the version has no caller.
+      enum: [lease_expiry, import]
     Keys:
       type: object
       required: [revision, has_more, keys]

@@ -276,10 +276,10 @@ impl Services {
                 expect_role_service(self.list.as_ref()).get_responses(Query::of(request.uri()))
             }),
             Endpoint::Keys => Box::pin(async move {
-                expect_role_service(self.store.as_ref()).keys(scope, &request).await
+                expect_role_service(self.store.as_ref()).keys(admission, &request).await
             }),
             Endpoint::Key => Box::pin(async move {
-                expect_role_service(self.store.as_ref()).key(scope, &request).await
+                expect_role_service(self.store.as_ref()).key(admission, &request).await
             }),
             Endpoint::ReadKeys => {
                 let kv = expect_role_service(self.kv.as_ref());
@@ -331,11 +331,11 @@ impl Services {
                 Box::pin(expect_role_service(self.kv.as_ref()).compact(admission, request))
             }
             Endpoint::Overview(overview) => Box::pin(
-                expect_role_service(self.store.as_ref()).overview(overview, scope, request),
+                expect_role_service(self.store.as_ref()).overview(overview, admission, request),
             ),
-            Endpoint::ReadOverview(overview) => {
-                Box::pin(expect_role_service(self.kv.as_ref()).overview(overview, scope, request))
-            }
+            Endpoint::ReadOverview(overview) => Box::pin(
+                expect_role_service(self.kv.as_ref()).overview(overview, admission, request),
+            ),
             Endpoint::Caller => Box::pin(ready(Ok(caller(admission)))),
             Endpoint::Top => Box::pin(async move {
                 expect_role_service(self.top.as_ref()).cluster_load(request.uri()).await

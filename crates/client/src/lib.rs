@@ -75,7 +75,7 @@ pub use self::txn::{Condition, Op, Txn};
 pub use self::values::Values;
 pub use self::watch::Watch;
 pub use self::wire::events::{Event, EventsPage, ValueName};
-pub use self::wire::keys::{Change, ChangeKind, Changes, Entry, History, KeysPage, Written};
+pub use self::wire::keys::{Cause, Change, ChangeKind, Changes, Entry, History, KeysPage, Written};
 pub use self::wire::leases::{Granted, LeaseStatus};
 pub use self::wire::list::{Appended, AppendedAll, ValuesPage};
 pub use self::wire::txn::{OpResult, TxnResult};

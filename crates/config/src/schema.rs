@@ -173,7 +173,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version that this node lets the cluster activate. A value below the
         /// default keeps a downgrade to an older version of paxosd possible.
-        format_max: u64 = 10, [1..=10], now;
+        format_max: u64 = 11, [1..=11], now;
     }
 }
 

@@ -11,8 +11,8 @@ use paxosd::kv::{Request, RequestResult, Store};
 /// When what was read has a second encoding, or a snapshot loses something.
 pub fn run(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    if let Ok(request) = Request::decode(bytes.clone()) {
-        assert_eq!(request.to_bytes(), bytes, "a request has one encoding");
+    if let Ok((request, signature)) = Request::decode_signed(bytes.clone()) {
+        assert_eq!(request.to_signed_bytes(&signature), bytes, "a request has one encoding");
     }
     if let Ok(answer) = RequestResult::decode(bytes.clone()) {
         assert_eq!(answer.to_bytes(), bytes, "an answer has one encoding");

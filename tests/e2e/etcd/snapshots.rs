@@ -74,6 +74,7 @@ fn all_learners_get_the_keys_of_a_snapshot_and_its_leases_expire() {
             assert_eq!(all.json["revision"], 5, "{learner}");
             let key = get("/keys/lasting").unwrap().json;
             assert_eq!([&key["created_revision"], &key["revision"], &key["version"]], [2, 4, 2]);
+            assert_eq!((&key["cause"], key.get("time")), (&json!("import"), None), "{learner}");
         }
     };
     has_only_the_lasting_key(&cluster);

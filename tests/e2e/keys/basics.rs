@@ -23,6 +23,7 @@ fn a_key_is_written_read_changed_and_deleted() {
     let expected = json!({
         "ok": true, "key": "config/db", "value": "first",
         "revision": 2, "created_revision": 2, "version": 1,
+        "time": read.json["time"], "caller": read.json["caller"],
     });
     assert_eq!((read.status, &read.json), (200, &expected));
     assert_eq!(read.headers["etag"], "\"2\"");

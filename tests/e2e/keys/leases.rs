@@ -9,7 +9,7 @@ use testkit::http::Caller;
 use crate::Cluster;
 
 /// A lease of so many seconds, with a key.
-fn lease_with_key(client: &Caller, ttl: u64, key: &str) -> u64 {
+pub(super) fn lease_with_key(client: &Caller, ttl: u64, key: &str) -> u64 {
     let granted = client.post("/leases", &json!({ "ttl": ttl })).unwrap();
     assert_eq!((granted.status, &granted.json["ttl"]), (200, &json!(ttl)), "{}", granted.json);
     let id = granted.json["id"].as_u64().unwrap();

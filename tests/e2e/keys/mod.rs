@@ -1,5 +1,6 @@
 //! The key-value store: keys, transactions, leases and locks.
 
+mod authors;
 pub(crate) mod basics;
 pub(crate) mod commands;
 mod large_deletions;

@@ -50,9 +50,14 @@ pub(crate) fn single_key_range(key: Bytes, query: Query<'_>) -> Result<Range, Pr
 }
 
 /// Returns the JSON response for the read of one key, or 404 if `found` is empty.
-pub(crate) fn single_key_response(key: &[u8], found: &RangeResult) -> HttpResult {
+/// `to_json` formats the entry.
+pub(crate) fn single_key_response(
+    key: &[u8],
+    found: &RangeResult,
+    to_json: impl FnOnce(&Entry) -> Value,
+) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| key_not_found(key))?;
-    Ok(with_etag(json_response(StatusCode::OK, &entry_json(entry, true)), entry.modified()))
+    Ok(with_etag(json_response(StatusCode::OK, &to_json(entry)), entry.modified()))
 }
 
 /// Returns the bare value of one key as the response, or 404 if `found` is empty. Any writer may
@@ -133,14 +138,13 @@ pub(crate) fn key_not_found(key: &[u8]) -> Problem {
     Problem::not_found(&format!("key {}", key.escape_ascii()))
 }
 
-/// Formats a page of keys, which were read at `revision`, as a JSON object.
+/// Formats a page of `keys`, which were read at `revision`, as a JSON object.
 pub(crate) fn key_page_json(
-    entries: &[&Entry],
-    with_values: bool,
+    keys: impl Iterator<Item = Value>,
     has_more: bool,
     revision: Revision,
 ) -> Value {
-    let keys: Vec<Value> = entries.iter().map(|entry| entry_json(entry, with_values)).collect();
+    let keys: Value = keys.collect();
     json!({ "revision": revision.get(), "has_more": has_more, "keys": keys })
 }
 

@@ -3,6 +3,7 @@
 
 mod append;
 mod applied;
+mod authors;
 mod caller;
 mod compaction;
 mod etcd_snapshot;

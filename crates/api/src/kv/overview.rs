@@ -8,10 +8,12 @@ use paxosd_core::kv::{
     Entry, KeyRange, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share,
 };
 use paxosd_core::types::Revision;
+use paxosd_http::access::Admission;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use serde_json::{Value, json};
 
+use super::authors::AuthorView;
 use super::json::{change_json, check_read, entry_json, key_name_json, with_text_or_base64_field};
 use super::store_reads::{entry_response_bytes, parse_page_limit, take_page};
 use super::{KvService, StoreService, check_scope};
@@ -58,11 +60,11 @@ impl KvService {
     pub(crate) async fn overview(
         &self,
         overview: Overview,
-        scope: &Scope,
+        caller: &Admission,
         request: Request<Incoming>,
     ) -> HttpResult {
-        overview.check_permission(scope, request.uri())?;
-        self.forward_to_learner(request.uri()).await
+        overview.check_permission(&caller.scope, request.uri())?;
+        self.forward_to_learner(caller, request.uri()).await
     }
 }
 
@@ -71,17 +73,17 @@ impl StoreService {
     pub(crate) async fn overview(
         &self,
         overview: Overview,
-        scope: &Scope,
+        caller: &Admission,
         request: Request<Incoming>,
     ) -> HttpResult {
-        overview.check_permission(scope, request.uri())?;
+        overview.check_permission(&caller.scope, request.uri())?;
         let query = Query::of(request.uri());
         let body = match overview {
             Overview::Size => self.store_size_report(query).await?,
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
             Overview::Usage => self.usage_by_prefix_report(query).await?,
-            Overview::History => self.key_history_report(query).await?,
+            Overview::History => self.key_history_report(caller, query).await?,
         };
         Ok(json_response(StatusCode::OK, &body))
     }
@@ -140,7 +142,12 @@ impl StoreService {
         self.read_blocking(query, read).await
     }
 
-    async fn key_history_report(&self, query: Query<'_>) -> Result<Value, Problem> {
+    async fn key_history_report(
+        &self,
+        caller: &Admission,
+        query: Query<'_>,
+    ) -> Result<Value, Problem> {
+        let view = AuthorView::of(caller, query)?;
         let key = required_key_option(query)?;
         let limit = parse_page_limit(query)?;
         let before = Revision::new(query.parse("before")?.unwrap_or(u64::MAX));
@@ -149,8 +156,8 @@ impl StoreService {
             let versions = store.versions_of(&key, before);
             let (versions, has_more) =
                 take_page(versions, limit, |entry| entry_response_bytes(entry, true));
-            let versions: Value =
-                versions.into_iter().map(|entry| change_json(entry, true)).collect();
+            let to_json = |entry| view.add(change_json(entry, true), &store.author_of(entry));
+            let versions: Value = versions.into_iter().map(to_json).collect();
             json!({
                 "revision": store.revision().get(),
                 "compacted_revision": store.compacted().get(),

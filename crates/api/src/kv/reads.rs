@@ -5,14 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, Uri};
-use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
+use paxosd_core::kv::{Entry, Lookup, LookupContent, LookupResult};
 use paxosd_http::access::Admission;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::{CallError, ShortRead, UseHttp};
 
 use super::KvService;
+use super::authors::{AuthorView, forwarding_path};
 use super::json::{
-    check_scope_covers_uri, key_in_path, raw_value_response, single_key_range, single_key_response,
+    check_scope_covers_uri, entry_json, key_in_path, raw_value_response, single_key_range,
+    single_key_response,
 };
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::{HttpResult, with_served_by_header};
@@ -40,20 +42,21 @@ impl KvService {
         else {
             // A list of keys needs HTTP. So do invalid options, which the learner explains.
             Box::pin(self.confirm_before_forwarding(caller, uri)).await?;
-            return self.forward_to_learner(uri).await;
+            return self.forward_to_learner(caller, uri).await;
         };
+        let view = AuthorView::of(caller, query)?;
         let lookup = Lookup::Range(range).with_pass(permissions.pass());
         // A refusal is repeated over HTTP. There the learner explains the error, and another
         // learner may have a revision that this one lacks.
         let render = |body| {
-            let LookupContent::Range(found) = LookupResult::decode(body).ok()?.content else {
-                return None;
-            };
-            Some(single_key_response(&key, &found).unwrap_or_else(Problem::into_response))
+            let (result, author) = LookupResult::decode_with_author(body).ok()?;
+            let LookupContent::Range(found) = result.content else { return None };
+            let to_json = |entry: &Entry| view.add(entry_json(entry, true), &author);
+            Some(single_key_response(&key, &found, to_json).unwrap_or_else(Problem::into_response))
         };
         let path = || async {
             self.confirm_before_forwarding(caller, uri).await?;
-            Ok(forwarding_path(uri).to_owned())
+            Ok(forwarding_path(caller, uri))
         };
         let short = ShortRead::Keys { lookup: &lookup, is_linearizable };
         let (learner, response) =
@@ -95,17 +98,13 @@ impl KvService {
 
     /// Forwards a `GET` of `uri` to a learner. The learner sees this node's permissions, so the
     /// caller's must have been checked before.
-    pub(super) async fn forward_to_learner(&self, uri: &Uri) -> HttpResult {
+    pub(super) async fn forward_to_learner(&self, caller: &Admission, uri: &Uri) -> HttpResult {
         let query = Query::of(uri);
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let path = forwarding_path(uri);
+        let path = &forwarding_path(caller, uri);
         let is_linearizable = is_linearizable(query).unwrap_or(false);
         let forwarded = self.learners.forward(UseHttp::default(), path, is_linearizable, timeout);
         let (learner, response) = Box::pin(forwarded).await?;
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
-}
-
-fn forwarding_path(uri: &Uri) -> &str {
-    uri.path_and_query().map_or("/keys", |path| path.as_str())
 }

@@ -6,13 +6,15 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_core::kv::{Child, Entry, KeyRange, Refusal, Scope, Store};
+use paxosd_core::kv::{Child, Entry, KeyRange, Refusal, Store};
 use paxosd_core::types::Revision;
+use paxosd_http::access::Admission;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::refused;
 use serde_json::{Value, json};
 
+use super::authors::AuthorView;
 use super::json::{
     check_read, entry_json, key_in_path, key_page_json, raw_value_response, single_key_range,
     single_key_response, with_text_or_base64_field,
@@ -32,18 +34,23 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 
 impl StoreService {
     /// Handles `GET /keys/{key}`.
-    pub(crate) async fn key(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
-        check_read(scope, request.uri())?;
+    pub(crate) async fn key(&self, caller: &Admission, request: &Request<Incoming>) -> HttpResult {
+        check_read(&caller.scope, request.uri())?;
         let key = key_in_path(request.uri());
         let query = Query::of(request.uri());
-        let respond =
-            if query.flag("raw", false)? { raw_value_response } else { single_key_response };
+        let is_raw = query.flag("raw", false)?;
+        let view = AuthorView::of(caller, query)?;
         let store = self.store_copy(query).await?;
-        respond(&key, &store.range(&single_key_range(key.clone(), query)?).map_err(refused)?)
+        let found = store.range(&single_key_range(key.clone(), query)?).map_err(refused)?;
+        if is_raw {
+            return raw_value_response(&key, &found);
+        }
+        let to_json = |entry: &Entry| view.add(entry_json(entry, true), &store.author_of(entry));
+        single_key_response(&key, &found, to_json)
     }
 
     /// Handles `GET /keys`: returns one page of the keys with a prefix.
-    pub(crate) async fn keys(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn keys(&self, caller: &Admission, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
         let with_folders = query.flag("folders", false)?;
@@ -51,18 +58,22 @@ impl StoreService {
         let option = |name| query.bytes(name).unwrap_or_default();
         let prefix = option("prefix");
         let after = option("after");
-        check_scope(scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
+        check_scope(&caller.scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
+        let view = AuthorView::of(caller, query)?;
         let store = self.store_copy(query).await?;
         let read = move || {
+            let to_json =
+                |entry: &Entry| view.add(entry_json(entry, with_values), &store.author_of(entry));
             let revision = at.unwrap_or(store.revision());
             let body = if with_folders {
-                folder_page_json(store.children(prefix, &after, at)?, limit, with_values, revision)
+                let children = store.children(prefix, &after, at)?;
+                folder_page_json(children, limit, with_values, revision, to_json)
             } else {
                 let keys = range_after(&after, prefix);
                 let bytes = |entry: &&Entry| entry_response_bytes(entry, with_values);
                 let (entries, has_more) = take_page(store.entries(&keys, at)?, limit, bytes);
-                key_page_json(&entries, with_values, has_more, revision)
+                key_page_json(entries.into_iter().map(to_json), has_more, revision)
             };
             Ok::<_, Refusal>(json_response(StatusCode::OK, &body))
         };
@@ -104,24 +115,25 @@ fn range_after(after: &[u8], prefix: Bytes) -> KeyRange {
 }
 
 /// Formats one page of a folder's `children` as JSON. A subfolder looks like a key with
-/// `"folder": true`.
+/// `"folder": true`. `to_json` formats a key.
 fn folder_page_json(
     children: impl Iterator<Item = Child>,
     limit: usize,
     with_values: bool,
     revision: Revision,
+    to_json: impl Fn(&Entry) -> Value,
 ) -> Value {
     let (children, has_more) = take_page(children, limit, |child| match child {
         Child::Key(entry) => entry_response_bytes(entry, with_values),
         Child::Folder(folder) => folder.len(),
     });
     let keys = children.iter().map(|child| match child {
-        Child::Key(entry) => entry_json(entry, with_values),
+        Child::Key(entry) => to_json(entry),
         Child::Folder(folder) => {
             with_text_or_base64_field(json!({ "folder": true }), "key", folder)
         }
     });
-    json!({ "revision": revision.get(), "has_more": has_more, "keys": keys.collect::<Value>() })
+    key_page_json(keys, has_more, revision)
 }
 
 /// Returns the leading `items` that fit on one page, and whether more follow. A page has at least

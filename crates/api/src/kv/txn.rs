@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 
 use super::KvService;
 use super::applied::result_lost_error;
-use super::json::key_page_json;
+use super::json::{entry_json, key_page_json};
 use crate::list::check_values;
 use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
@@ -284,7 +284,8 @@ impl OperationKinds {
             }
             match answers.next() {
                 Some(OpResult::Range(RangeResult { entries, has_more, .. })) => {
-                    key_page_json(&Vec::from_iter(entries), true, *has_more, revision)
+                    let keys = entries.iter().map(|entry| entry_json(entry, true));
+                    key_page_json(keys, *has_more, revision)
                 }
                 Some(OpResult::Delete(DeleteResult { count, .. })) => json!({ "deleted": count }),
                 _ if *kind == OperationKind::Put => json!({ "revision": revision.get() }),

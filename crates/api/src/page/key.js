@@ -15,9 +15,13 @@ import { say } from "./words.js";
  */
 const GATHER_MS = 100;
 
+/** The times and callers of new versions are read at most once in this time. */
+const AUTHORS_MS = 1000;
+
 /** The open key: its `name`, its newest `version` (null if absent), `versions`, and the `stream`. */
 let open = null;
 let gathering = 0;
+let awaitingAuthors = 0;
 
 /**
  * The `name` and `version` on the screen. Writes are conditional on this version, and not on a
@@ -75,6 +79,10 @@ function onChange(key, { changes: [change] }) {
         gathering = 0;
         show();
     }, GATHER_MS);
+    awaitingAuthors ||= setTimeout(() => {
+        awaitingAuthors = 0;
+        open?.versions?.loadAuthors().then(show);
+    }, AUTHORS_MS);
 }
 
 function loadOlder() {

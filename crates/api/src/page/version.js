@@ -3,7 +3,7 @@
 import { cut, field, toAscii } from "./bytes.js";
 import { setText, visible } from "./dom.js";
 import { indent, isStructured } from "./json.js";
-import { bytes, count, say } from "./words.js";
+import { bytes, clock, count, say } from "./words.js";
 
 /** The maximum number of characters shown of a value, on its own and in a list. */
 export const VALUE_CHARS_MAX = 10_000;
@@ -43,7 +43,7 @@ export function summary(version) {
     return visible(valueText(version, SUMMARY_CHARS_MAX).replace(/[\n\t]/g, " "));
 }
 
-/** Describes the size, the revisions and the lease of a version in sentences. */
+/** Describes the size, the revisions, the lease and the author of a version in sentences. */
 export function facts(version) {
     const isText = "value" in version;
     const size = isText ? new Blob([version.value]).size : field(version, "value").length;
@@ -53,7 +53,25 @@ export function facts(version) {
         revision: count(version.revision),
         created: count(version.created_revision),
     });
-    return version.lease ? `${all} ${say("key_lease", { lease: version.lease })}` : all;
+    const lease = version.lease ? ` ${say("key_lease", { lease: version.lease })}` : "";
+    return `${all}${lease} ${authorship(version)}`.trimEnd();
+}
+
+/** Says in a sentence when and by whom a version was written. Empty if neither is known. */
+export function authorship(version) {
+    if (version.cause === "import") return say("version_imported");
+    if (!version.time) return "";
+    const time = clock(Date.parse(version.time));
+    if (version.cause === "lease_expiry") return say("version_expired", { time });
+    if (!version.caller) return say("version_time", { time });
+    return say("version_author", { time, caller: visible(version.caller) });
+}
+
+/** Returns who or what wrote a version, in a few words. Empty if that is unknown. */
+export function writer(version) {
+    if (version.cause === "import") return say("writer_import");
+    if (version.cause === "lease_expiry") return say("writer_expiry");
+    return visible(version.caller ?? "");
 }
 
 /** The result is cached, because the page redraws often and a value can have a megabyte. */

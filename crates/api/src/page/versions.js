@@ -4,7 +4,14 @@ import { field, toName } from "./bytes.js";
 import { showDifference, showNote } from "./difference.js";
 import { byId, element, keep, setText, visible } from "./dom.js";
 import { readHistory } from "./store.js";
-import { NAME_CHARS_MAX, facts, showIndentedValue, summary } from "./version.js";
+import {
+    NAME_CHARS_MAX,
+    authorship,
+    facts,
+    showIndentedValue,
+    summary,
+    writer,
+} from "./version.js";
 import { clock, count, say } from "./words.js";
 
 /** How many versions are listed at first, and how many more each click adds. */
@@ -37,11 +44,24 @@ export class Versions {
 
     /** Adds a change that arrived from the watch. */
     add(change) {
-        this.#list.unshift({ ...change, at: Date.now() });
+        this.#list.unshift(Object.assign(change, { at: Date.now() }));
         if (this.#list.length <= this.#countMax) return;
         this.#list.pop();
         this.#from = this.#list.at(-1).revision;
         this.#hasMore = true;
+    }
+
+    /** Reads the times and callers of the newest versions, because a watch does not carry them. */
+    async loadAuthors() {
+        const [newest] = this.#list;
+        if (!newest) return;
+        // Without a response, the list keeps the times at which the changes arrived.
+        const read = readHistory(this.#name, newest.revision + 1, PAGE_VERSIONS);
+        const page = await read.catch(() => ({ versions: [] }));
+        for (const { revision, time, caller, cause } of page.versions) {
+            const listed = this.#list.find((version) => version.revision === revision);
+            if (listed) Object.assign(listed, { time, caller, cause });
+        }
     }
 
     /** Reads the next page of older versions. */
@@ -95,7 +115,8 @@ export class Versions {
         const noValue = version.type === "put" ? "value_empty" : "key_deleted";
         if (text.matches("em")) setText(text, say(noValue));
         const revision = say("revision", { revision: count(version.revision) });
-        setText(aside, version.at ? `${clock(version.at)}, ${revision}` : revision);
+        const at = version.time ? Date.parse(version.time) : version.at;
+        setText(aside, [writer(version), at && clock(at), revision].filter(Boolean).join(", "));
     }
 
     async #open(version) {
@@ -103,7 +124,8 @@ export class Versions {
         const isPut = version.type === "put";
         setText(byId("version-title"), say("version_title", { revision: count(version.revision) }));
         setText(byId("version-key"), toName(this.#name, NAME_CHARS_MAX));
-        setText(byId("version-facts"), isPut ? facts(version) : say("version_deleted"));
+        const deleted = `${say("version_deleted")} ${authorship(version)}`.trimEnd();
+        setText(byId("version-facts"), isPut ? facts(version) : deleted);
         showIndentedValue(byId("version-value"), byId("version-indent"), isPut ? version : null);
         restore = isPut ? this.#restorer(version) : null;
         byId("version-restore").hidden = restore === null;

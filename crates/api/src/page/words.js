@@ -325,6 +325,12 @@ const TEXTS = {
     value_empty: ["empty", "vazio"],
     version_title: ["Revision {revision}", "Revisão {revision}"],
     version_deleted: ["This revision deleted the key.", "Esta revisão apagou a chave."],
+    version_author: ["Changed at {time} by {caller}.", "Alterada em {time} por {caller}."],
+    version_time: ["Changed at {time}.", "Alterada em {time}."],
+    version_expired: ["Its lease expired at {time}.", "Seu lease expirou em {time}."],
+    version_imported: ["Imported from etcd.", "Importada do etcd."],
+    writer_expiry: ["lease expired", "lease expirado"],
+    writer_import: ["imported", "importada"],
     version_changes: ["What this revision changed", "O que esta revisão alterou"],
     version_first: [
         "The version before this one is not available.",

@@ -186,8 +186,9 @@ pub enum KeysCommand {
     Usage(OverviewArgs),
     /// Print the versions of a key, the newest first.
     ///
-    /// Each line has a revision, followed by `put` and the value, or by `delete`. Old versions are
-    /// available only until the history is compacted.
+    /// Each line has a revision, followed by `put` and the value, or by `delete`. In a terminal,
+    /// or with --long, the time and the caller follow the revision. Old versions are available only
+    /// until the history is compacted.
     #[command(after_help = example!(
         "paxosd keys history config/port"
         "paxosd keys get config/port --revision 7 > old   # the bytes of one version"
@@ -319,6 +320,9 @@ pub struct HistoryArgs {
     /// Only versions that are older than this revision.
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub before: Option<u64>,
+    /// Print the time and the caller of each version, even if the output is not a terminal.
+    #[arg(long)]
+    pub long: bool,
     /// Read the local state of one learner; new changes may be missing.
     #[arg(long)]
     pub stale: bool,

@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::{from_text_or_base64, to_text_or_base64};
 
 /// A key with its value.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+///
+/// Reads of keys and of their history set `time`, `caller` and `cause`. Watches and transactions do
+/// not, so these fields are ignored when entries are compared.
+#[derive(Debug, Clone, Eq, Deserialize)]
 #[serde(try_from = "KeyFields<'static>")]
 #[non_exhaustive]
 pub struct Entry {
@@ -25,6 +28,36 @@ pub struct Entry {
     pub version: u64,
     /// The id of the lease that the key is attached to.
     pub lease: Option<i64>,
+    /// The leader's time when this version was written, in RFC 3339 format. `None` if it is
+    /// unknown.
+    pub time: Option<String>,
+    /// The user, token or certificate that wrote this version. For a caller without a name, an
+    /// administrator gets its address here. `None` if the caller is unknown.
+    pub caller: Option<String>,
+    /// Why the version has no caller, if that is known.
+    pub cause: Option<Cause>,
+}
+
+/// What has written a version that has no caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Cause {
+    /// The key was deleted because its lease expired.
+    LeaseExpiry,
+    /// The version comes from the etcd whose data the cluster was created from.
+    Import,
+    /// A cause that a later version of paxosd has added.
+    #[serde(other)]
+    Other,
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        let numbers =
+            |entry: &Self| (entry.revision, entry.created_revision, entry.version, entry.lease);
+        self.key == other.key && self.value == other.value && numbers(self) == numbers(other)
+    }
 }
 
 impl Entry {
@@ -52,6 +85,13 @@ pub struct KeyFields<'a> {
     pub version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<i64>,
+    // The nodes add these three fields themselves, according to the reader's permissions.
+    #[serde(skip_serializing)]
+    pub time: Option<String>,
+    #[serde(skip_serializing)]
+    pub caller: Option<String>,
+    #[serde(skip_serializing)]
+    pub cause: Option<Cause>,
 }
 
 impl<'a> KeyFields<'a> {
@@ -69,10 +109,11 @@ impl TryFrom<KeyFields<'_>> for Entry {
     type Error = DecodeError;
 
     fn try_from(fields: KeyFields<'_>) -> Result<Self, DecodeError> {
-        let KeyFields { revision, created_revision, version, lease, .. } = fields;
+        let KeyFields { revision, created_revision, version, lease, time, caller, cause, .. } =
+            fields;
         let key = from_text_or_base64(fields.key, fields.key_base64)?;
         let value = from_text_or_base64(fields.value, fields.value_base64)?;
-        Ok(Self { key, value, revision, created_revision, version, lease })
+        Ok(Self { key, value, revision, created_revision, version, lease, time, caller, cause })
     }
 }
 
@@ -136,7 +177,7 @@ pub struct Change {
     /// A put or a deletion.
     #[serde(rename = "type")]
     pub kind: ChangeKind,
-    /// The key after the change. For a deletion, only `key` and `revision` are set.
+    /// The key after the change. For a deletion, the value, the version and the lease are empty.
     #[serde(flatten)]
     pub entry: Entry,
 }

@@ -72,6 +72,9 @@ impl KeyValue {
             created_revision: number(&self.create_revision)?,
             version: number(&self.version)?,
             lease: lease.filter(|id| *id != 0),
+            time: None,
+            caller: None,
+            cause: None,
         })
     }
 }

@@ -5,8 +5,9 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::num::NonZeroI64;
 
-use triomphe::ThinArc;
+use triomphe::{Arc, ThinArc};
 
+use super::Author;
 use crate::types::Revision;
 use crate::types::xxh3::xxh3_64;
 
@@ -104,14 +105,17 @@ pub struct Head {
 }
 
 /// One version of a key, or the key's deletion. An entry is a single pointer, so maps stay small.
+///
+/// In a store, an entry also has an author. The results of requests and the events of watches do
+/// not carry it, so it is ignored when entries are compared.
 #[derive(Clone)]
-pub struct Entry(ThinArc<(Key, Head), u8>);
+pub struct Entry(ThinArc<(Key, Head, Author), u8>);
 
 impl Entry {
     /// A version of `key`. The value is copied.
     #[must_use]
     pub fn new(key: Key, head: Head, value: &[u8]) -> Self {
-        Self(ThinArc::from_header_and_slice((key, head), value))
+        Self(ThinArc::from_header_and_slice((key, head, Author::default()), value))
     }
 
     /// The deletion of `key` in the revision `modified`.
@@ -138,6 +142,22 @@ impl Entry {
         &self.0.header.header.1
     }
 
+    /// When and by whom this version was written. Readers use `Store::author_of`, which also knows
+    /// about imports.
+    pub(super) fn author(&self) -> &Author {
+        &self.0.header.header.2
+    }
+
+    /// Sets the author. The value is copied only if another entry shares it.
+    pub(super) fn set_author(&mut self, author: Author) {
+        if ThinArc::strong_count(&self.0) > 1 {
+            *self = Self::new(self.key().clone(), *self.head(), self.value());
+        }
+        self.0.with_arc_mut(|entry| {
+            Arc::get_mut(entry).expect("the entry is not shared").header_mut().2 = author;
+        });
+    }
+
     /// The revision that wrote this version.
     #[must_use]
     pub fn modified(&self) -> Revision {
@@ -156,13 +176,20 @@ impl Entry {
         Self::new(self.key().clone(), *self.head(), &[])
     }
 
-    /// Returns a digest of the key, the value and the metadata.
+    /// Returns a digest of the key, the value, the metadata and the author.
     pub(super) fn digest(&self) -> u64 {
         let Head { created, modified, version, lease } = *self.head();
         let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
         let key = xxh3_64(self.key().as_bytes());
         let value = xxh3_64(self.value());
         let fields = [created.get(), modified.get(), version, lease, key, value];
+        let digest = xxh3_64(fields.map(u64::to_le_bytes).as_flattened());
+        let author = self.author();
+        if !author.is_known() {
+            // Checkpoints from before format version 11 contain the sum of these digests.
+            return digest;
+        }
+        let fields = [digest, author.time_ms().unwrap_or(0), xxh3_64(author.signature())];
         xxh3_64(fields.map(u64::to_le_bytes).as_flattened())
     }
 

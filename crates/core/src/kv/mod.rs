@@ -10,6 +10,7 @@
 //! - `check`: rejects requests that are invalid whatever the store contains.
 //! - `evaluation`: computes the result and the writes of a transaction.
 //! - `versions`, `history`: the versions of all keys, and the changes of each revision.
+//! - `author`: when and by whom each version was written.
 //! - `leases`: the leases, and the agreed time by which they expire.
 //! - `quota`: limits the size of the store.
 //! - `lookup`, `scan`, `watch`: serve reads, ranges of any size, and events from the history.
@@ -21,6 +22,7 @@
 //! - `snapshot`, `adoption`: save and load a store, and import one from etcd.
 
 mod adoption;
+mod author;
 mod check;
 mod entry;
 mod evaluation;
@@ -46,6 +48,10 @@ mod versions;
 mod watch;
 
 pub use self::adoption::{Adoption, AdoptionError};
+pub(crate) use self::author::Attribution;
+use self::author::LEASE_EXPIRY_SIGNATURE;
+#[doc(hidden)]
+pub use self::author::{Author, Writer};
 pub use self::check::TxnLimits;
 pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
@@ -180,6 +186,9 @@ pub struct Store {
     /// Whether the cluster id derives from the first epoch, and not from the cluster's name. True
     /// if the store began in format version 8 or later. See [`Store::cluster_id`].
     has_own_id: bool,
+    /// The last revision that was imported from etcd, or zero. The pieces of a snapshot do not
+    /// contain it: the state machine stores it with its own fields.
+    imported_through: Revision,
     /// Whether this store is only a temporary copy that tracks leases and has no keys. Such a copy
     /// serves lease renewals while the real store is busy. See [`Store::for_renewals`].
     only_renews: bool,
@@ -277,15 +286,17 @@ impl Store {
     /// # Errors
     /// When the request is refused. The store is then unchanged.
     pub fn apply(&mut self, request: &Request) -> Result<RequestResult, Refusal> {
-        self.apply_recording(request, &mut Vec::new())
+        self.apply_recording(request, None, &mut Vec::new())
     }
 
     /// Applies a request like [`Store::apply`], and appends the revisions that it writes to
     /// `recorded`. Watches cannot read these revisions from the history, because the next request
-    /// may compact them.
+    /// may compact them. The new versions get their author from `by`, which is `None` before format
+    /// version 11.
     pub(crate) fn apply_recording(
         &mut self,
         request: &Request,
+        by: Option<Attribution<'_>>,
         recorded: &mut Vec<Changes>,
     ) -> Result<RequestResult, Refusal> {
         request.check()?;
@@ -295,22 +306,25 @@ impl Store {
         let bytes_before = self.versions.growth_counter_bytes();
         let answer = match request {
             Request::Txn(txn) => {
-                RequestResult::Txn(self.commit_txn(txn, TxnLimits::USUAL, recorded)?)
+                RequestResult::Txn(self.commit_txn(txn, TxnLimits::USUAL, by, recorded)?)
             }
             Request::LargeTxn(limits, txn) => {
-                RequestResult::Txn(self.commit_txn(txn, *limits, recorded)?)
+                RequestResult::Txn(self.commit_txn(txn, *limits, by, recorded)?)
             }
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Renew(lease) => RequestResult::Lease(self.renew(*lease)),
             Request::Revoke(lease) => {
                 self.leases.get(*lease).ok_or(Refusal::LeaseNotFound)?;
-                self.remove_lease(*lease, recorded);
+                self.remove_lease(*lease, by, recorded);
                 RequestResult::Done
             }
             Request::Tick(tick) => {
+                let signature =
+                    if planted(Bug::UnmarkedExpiry) { &[] } else { LEASE_EXPIRY_SIGNATURE };
+                let by_expiry = by.map(|by| Attribution { signature, ..by });
                 for lease in self.leases.tick(*tick) {
-                    self.remove_lease(lease, recorded);
+                    self.remove_lease(lease, by_expiry, recorded);
                 }
                 RequestResult::Done
             }
@@ -346,7 +360,7 @@ impl Store {
                 if request.uses_lease(&is_shared) && !planted(Bug::UseSharedLease) {
                     return Err(Refusal::SharedLease);
                 }
-                return self.apply_recording(request, recorded);
+                return self.apply_recording(request, by, recorded);
             }
             // Only the state machine can append to the list of values and check idempotency keys.
             // It unwraps such a request, and passes only the inner transaction to the store.
@@ -536,6 +550,7 @@ impl Store {
         &mut self,
         txn: &Txn,
         limits: TxnLimits,
+        by: Option<Attribution<'_>>,
         recorded: &mut Vec<Changes>,
     ) -> Result<TxnResult, Refusal> {
         let lease_exists = |lease| self.leases.get(lease).is_some();
@@ -549,14 +564,25 @@ impl Store {
         if bytes_after > bytes_before && bytes_after > self.limits.bytes {
             return Err(Refusal::NoSpace);
         }
-        self.write_revision(changes, recorded);
+        self.write_revision(changes, by, recorded);
         Ok(answer)
     }
 
     /// Writes the changes of the next revision, if there are any.
-    fn write_revision(&mut self, mut changes: Vec<Entry>, recorded: &mut Vec<Changes>) {
+    fn write_revision(
+        &mut self,
+        mut changes: Vec<Entry>,
+        by: Option<Attribution<'_>>,
+        recorded: &mut Vec<Changes>,
+    ) {
         if changes.is_empty() {
             return;
+        }
+        if let Some(by) = by {
+            let author = self.versions.author(by);
+            for change in &mut changes {
+                change.set_author(author.clone());
+            }
         }
         if planted(Bug::ShowHalfRevision) {
             changes.truncate(changes.len().div_ceil(2));
@@ -617,11 +643,16 @@ impl Store {
     }
 
     /// Removes a revoked or expired lease, and deletes all its keys in one revision.
-    fn remove_lease(&mut self, lease: LeaseId, recorded: &mut Vec<Changes>) {
+    fn remove_lease(
+        &mut self,
+        lease: LeaseId,
+        by: Option<Attribution<'_>>,
+        recorded: &mut Vec<Changes>,
+    ) {
         self.leases.remove(lease);
         let revision = self.revision().next();
         let deletions = self.leases.keys(lease).map(|key| Entry::deletion(key.clone(), revision));
-        self.write_revision(deletions.collect(), recorded);
+        self.write_revision(deletions.collect(), by, recorded);
     }
 }
 

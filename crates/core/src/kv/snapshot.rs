@@ -7,7 +7,7 @@ use std::{fmt, iter, mem};
 use super::leases::{Countdown, Lease, Leases};
 use super::users::{Login, Table, Users};
 use super::versions;
-use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
+use super::{Attribution, Author, Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
 use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
@@ -33,6 +33,9 @@ pub(crate) enum Piece {
     /// The next versions of keys. These pieces hold first the versions from before the compacted
     /// revision, one for each key, and then the changes of each later revision.
     Entries(Vec<Entry>),
+    /// Like `Entries`, followed by the author of each entry. It takes the place of `Entries` if any
+    /// of the authors is known, and so exists from format version 11 on.
+    AuthoredEntries(Vec<Entry>, Vec<Author>),
 }
 
 /// The first piece of a snapshot, with the scalar fields of the store.
@@ -98,8 +101,16 @@ impl Store {
 
     /// Returns the first piece of a snapshot of this store, which has its scalar fields.
     pub(crate) fn beginning(&self) -> Beginning {
-        let Self { versions, leases, limits, quota: _, users: _, has_own_id: _, only_renews: _ } =
-            self;
+        let Self {
+            versions,
+            leases,
+            limits,
+            quota: _,
+            users: _,
+            has_own_id: _,
+            imported_through: _,
+            only_renews: _,
+        } = self;
         Beginning {
             revision: versions.revision(),
             compacted: versions.compacted(),
@@ -134,6 +145,10 @@ fn next_entries_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece
     {
         bytes += entry.bytes();
         taken.push(entry);
+    }
+    if taken.iter().any(|entry| entry.author().is_known()) {
+        let authors = taken.iter().map(|entry| entry.author().clone()).collect();
+        return Some(Piece::AuthoredEntries(taken, authors));
     }
     (!taken.is_empty()).then_some(Piece::Entries(taken))
 }
@@ -199,7 +214,24 @@ impl Restoring {
             Piece::Entries(entries) => {
                 entries.into_iter().try_for_each(|entry| self.versions.add(entry))
             }
+            Piece::AuthoredEntries(entries, authors) => self.add_with_authors(entries, &authors),
         }
+    }
+
+    fn add_with_authors(&mut self, entries: Vec<Entry>, authors: &[Author]) -> Option<()> {
+        if entries.len() != authors.len() {
+            return None;
+        }
+        let mut previous_time_ms = 0;
+        for (entry, author) in entries.into_iter().zip(authors) {
+            let mut time_ms = author.time_ms().unwrap_or(0);
+            if planted(Bug::ShiftAuthorTimes) {
+                mem::swap(&mut time_ms, &mut previous_time_ms);
+            }
+            let attribution = Attribution { time_ms, signature: author.signature() };
+            self.versions.add_with_author(entry, attribution)?;
+        }
+        Some(())
     }
 
     fn add_lease(&mut self, LeaseState { id, ttl, ends_us, begins }: LeaseState) -> Option<()> {
@@ -221,6 +253,6 @@ impl Restoring {
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.reassign_key(entry.key(), None, entry.head().lease);
         }
-        Some(Store { versions, leases, limits, quota, users, has_own_id, only_renews: false })
+        Some(Store { versions, leases, limits, quota, users, has_own_id, ..Store::default() })
     }
 }

@@ -7,8 +7,9 @@ use std::{iter, mem};
 
 use imbl::OrdMap;
 
+use super::author::Signatures;
 use super::history::History;
-use super::{Entry, Key, KeyRange};
+use super::{Attribution, Author, Entry, Key, KeyRange};
 use crate::types::Revision;
 use crate::types::planted::{Bug, planted};
 
@@ -38,6 +39,8 @@ pub(super) struct Versions {
     digest_sum: u64,
     /// How much memory of old versions was released since the store was loaded.
     freed_memory: FreedMemory,
+    /// The signatures that new versions share with earlier versions of the same writer.
+    signatures: Signatures,
 }
 
 impl PartialEq for Versions {
@@ -45,8 +48,10 @@ impl PartialEq for Versions {
         let counts = |versions: &Self| {
             (versions.revision, versions.compacted, versions.bytes, versions.history_bytes())
         };
-        counts(self) == counts(other)
-            && self.clone().into_entries().eq(other.clone().into_entries())
+        let entries = |versions: &Self| {
+            versions.clone().into_entries().map(|entry| (entry.author().clone(), entry))
+        };
+        counts(self) == counts(other) && entries(self).eq(entries(other))
     }
 }
 
@@ -74,6 +79,7 @@ impl Default for Versions {
             bytes: 0,
             digest_sum: 0,
             freed_memory: FreedMemory::default(),
+            signatures: Signatures::default(),
         }
     }
 }
@@ -255,6 +261,11 @@ impl Versions {
     /// Raises the newest revision to `to` without changing any key.
     pub(super) fn skip_to(&mut self, to: Revision) {
         self.revision = self.revision.max(to);
+    }
+
+    /// Returns the author for new versions that are written with `attribution`.
+    pub(super) fn author(&mut self, attribution: Attribution<'_>) -> Author {
+        self.signatures.author(attribution)
     }
 
     /// Applies `changes` as `revision`. Calls `observe` with each change and the version that it
@@ -445,6 +456,12 @@ impl Restoring {
             !self.changes.is_empty() || self.next_revision_min > self.versions.compacted;
         (!has_changes && !entry.is_deletion() && self.versions.apply_to_newest(entry).is_none())
             .then_some(())
+    }
+
+    /// Adds the next version like [`Restoring::add`], and gives it its author.
+    pub(super) fn add_with_author(&mut self, mut entry: Entry, by: Attribution<'_>) -> Option<()> {
+        entry.set_author(self.versions.author(by));
+        self.add(entry)
     }
 
     /// Applies the collected changes as one revision. Returns `None` if the revision is out of

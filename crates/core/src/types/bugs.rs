@@ -939,4 +939,14 @@ bugs! {
     ResumeInsideGap,
     /// A cursor from before a restore is used without a check.
     TrustOldCursor,
+    /// A learner applies a request with a signature before format version 11.
+    SignatureBeforeFormat,
+    /// A learner records the time of a version before format version 11.
+    TimeBeforeFormat,
+    /// A learner that loads a snapshot gives each version the time of the previous one.
+    ShiftAuthorTimes,
+    /// The deletions of an expired lease are not marked as such.
+    UnmarkedExpiry,
+    /// A transaction that also uses the list of values loses its author.
+    ExtrasLoseAuthor,
 }

@@ -93,8 +93,11 @@ impl FormatVersion {
     /// The version in which a user can have two tokens during a token rotation.
     pub const ROTATIONS: Self = Self(10);
 
+    /// The version in which each version of a key records its time and its caller.
+    pub const AUTHORS: Self = Self(11);
+
     /// The highest version that this binary reads and writes.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// Returns the version with this number. Binaries of the first release send no version, which
     /// decodes as 0, so 0 means [`Self::FIRST`].

@@ -51,7 +51,7 @@ impl CallerId {
     }
 
     /// Returns the name that reports show, or `None` for [`CallerId::Others`].
-    pub(super) fn name(&self) -> Option<String> {
+    pub(crate) fn name(&self) -> Option<String> {
         match self {
             Self::Named(name) => Some(name.to_string()),
             Self::Address(address) => Some(address.to_string()),

@@ -45,6 +45,32 @@ pub struct WantedExtras {
     pub is_optional: bool,
 }
 
+/// An encoded request, which may be followed by the signature of its caller.
+#[derive(Debug)]
+struct Encoded {
+    signed: Bytes,
+    /// The length of the request without the signature.
+    unsigned_length: usize,
+}
+
+impl Encoded {
+    /// Encodes a request and drops it, so that its values are not held twice while the write waits
+    /// for its outcome.
+    fn new(request: Change, signature: &[u8]) -> Self {
+        let signed = request.to_signed_bytes(signature);
+        drop(request);
+        Self { unsigned_length: signed.len() - signature.len(), signed }
+    }
+
+    fn unsigned(&self) -> Bytes {
+        self.signed.slice(..self.unsigned_length)
+    }
+
+    const fn has_signature(&self) -> bool {
+        self.signed.len() > self.unsigned_length
+    }
+}
+
 impl KvClient {
     /// Sends `change` through the log, and waits until it is applied.
     ///
@@ -97,10 +123,11 @@ impl KvClient {
                     sent = wanted.extras.clone().around(sent);
                 }
                 let if_unsupported = rejection_if_unsupported(&sent);
-                let request = into_encoded(sent);
+                let signature = self.signing.signature_for(&self.shared, &sent);
+                let request = Encoded::new(sent, &signature);
                 let changed = self
                     .submit_and_await_result(
-                        request.clone(),
+                        &request,
                         permissions.pass(),
                         if_unsupported,
                         timeout,
@@ -119,7 +146,7 @@ impl KvClient {
                 {
                     return changed;
                 }
-                change = strip_wrappers(decode_own_request(request));
+                change = strip_wrappers(decode_own_request(request.unsigned()));
                 if needs_large_txn && let Change::Txn(txn) = change {
                     change = Change::LargeTxn(limits, txn);
                 }
@@ -152,22 +179,24 @@ impl KvClient {
         Some(*first)
     }
 
-    /// Submits an encoded request through the gateway, and waits for its result.
-    ///
-    /// `if_unsupported` is the error to report if the learners refuse the request as malformed.
-    /// Such a refusal means that the cluster's current format version does not support the request.
-    async fn submit_and_await_result(
+    /// Submits an encoded request through the gateway, and waits for the reply. Submits the request
+    /// again if it was certainly not applied, because of its signature or for lack of a leader.
+    async fn submit(
         &self,
-        request: Bytes,
+        request: &Encoded,
         pass: Option<Pass>,
-        if_unsupported: Option<Rejection>,
         timeout: Duration,
         meter: &mut Meter<'_>,
-    ) -> Result<Changed, CallError> {
-        check_change_size(&self.shared.config(), &request)?;
+    ) -> Result<WriteReply, CallError> {
+        // A request that only just fits into a message is sent without its signature.
+        let mut is_signed = request.has_signature()
+            && check_change_size(&self.shared.config(), &request.signed).is_ok();
+        if !is_signed {
+            check_change_size(&self.shared.config(), &request.unsigned())?;
+        }
         let mut remaining = timeout;
         let deadline = Instant::now() + timeout.min(LEADER_WAIT_MAX);
-        let WriteReply { id, answer } = loop {
+        loop {
             if self.should_wait_for_leader() {
                 meter.enter(Phase::Leader);
                 Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
@@ -175,18 +204,42 @@ impl KvClient {
             }
             meter.enter(Phase::Consensus);
             let call = |reply| {
-                Call::Keys { request: request.clone(), timeout: remaining, reply }.with_pass(pass)
+                let request = if is_signed { request.signed.clone() } else { request.unsigned() };
+                Call::Keys { request, timeout: remaining, reply }.with_pass(pass)
             };
             let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
-            // Retry if the gateway refused the write because the node lost contact with the leader
-            // just after the check above.
-            if !is_not_applied(&reply)
-                || !self.should_wait_for_leader()
-                || Instant::now() >= deadline
-            {
-                break reply;
+            match reply.answer.as_ref().map(|result| result.outcome) {
+                Some(Outcome::Keys { .. }) if is_signed => {
+                    self.signing.on_applied();
+                    return Ok(reply);
+                }
+                Some(Outcome::KeysRefused(Refusal::Malformed)) if is_signed => {
+                    self.signing.on_refused();
+                    is_signed = false;
+                    remaining = deadline - Instant::now();
+                }
+                // The gateway has refused the write because the node lost contact with the leader
+                // just after the check above.
+                Some(Outcome::NotApplied)
+                    if self.should_wait_for_leader() && Instant::now() < deadline => {}
+                _ => return Ok(reply),
             }
-        };
+        }
+    }
+
+    /// Submits an encoded request, and waits for its result.
+    ///
+    /// `if_unsupported` is the error to report if the learners refuse the request as malformed.
+    /// Such a refusal means that the cluster's current format version does not support the request.
+    async fn submit_and_await_result(
+        &self,
+        request: &Encoded,
+        pass: Option<Pass>,
+        if_unsupported: Option<Rejection>,
+        timeout: Duration,
+        meter: &mut Meter<'_>,
+    ) -> Result<Changed, CallError> {
+        let WriteReply { id, answer } = self.submit(request, pass, timeout, meter).await?;
         let result = answer.ok_or(CallError::Stopping)?;
         if let Some(why) = if_unsupported
             && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
@@ -208,14 +261,15 @@ impl KvClient {
         match &mut answer {
             None => {
                 meter.enter(Phase::Read);
-                answer = Box::pin(self.fetch_result(request, before, timeout)).await;
+                answer = Box::pin(self.fetch_result(request.unsigned(), before, timeout)).await;
             }
             Some(RequestResult::WithReceipt(receipt, results)) => {
                 if receipt.is_repeat {
                     self.shared.metrics.count_deduplicated_key_write();
                 }
                 if results.is_none() {
-                    let mut branch = decode_own_request(request).branch(receipt.succeeded);
+                    let mut branch =
+                        decode_own_request(request.unsigned()).branch(receipt.succeeded);
                     // The result belongs to the first request with this idempotency key. That
                     // request may have needed the higher size limits of a large transaction, even
                     // if this one did not. So fetch the result with those limits.
@@ -225,7 +279,7 @@ impl KvClient {
                     {
                         branch = Change::LargeTxn(limits, txn);
                     }
-                    let branch = into_encoded(branch);
+                    let branch = Encoded::new(branch, &[]).signed;
                     meter.enter(Phase::Read);
                     let fetched = Box::pin(self.fetch_result(branch, before, timeout)).await;
                     *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
@@ -321,23 +375,10 @@ fn rejection_if_unsupported(change: &Change) -> Option<Rejection> {
     }
 }
 
-/// Returns whether `reply` says that the write was certainly not applied.
-fn is_not_applied(reply: &WriteReply) -> bool {
-    reply.answer.as_ref().is_some_and(|result| result.outcome == Outcome::NotApplied)
-}
-
 /// Returns whether `error` says that the cluster's format version is too old for appends or an
 /// idempotency key in a transaction.
 const fn are_extras_unsupported(error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::NotApplied { why: Rejection::NoExtras, .. }))
-}
-
-/// Encodes a request and drops it, so that its values are not held twice while the write waits for
-/// its outcome.
-fn into_encoded(request: Change) -> Bytes {
-    let bytes = request.to_bytes();
-    drop(request);
-    bytes
 }
 
 fn decode_own_request(request: Bytes) -> Change {
@@ -364,7 +405,7 @@ mod tests {
     fn an_encoded_request_does_not_hold_the_value() {
         let value = Bytes::from(vec![7; 100]);
         let put = Op::Put(Put::new("a", value.clone()));
-        let encoded = into_encoded(Change::Txn(Txn::of(vec![put])));
+        let encoded = Encoded::new(Change::Txn(Txn::of(vec![put])), &[]).signed;
         assert!(value.is_unique() && encoded.len() > value.len());
     }
 }

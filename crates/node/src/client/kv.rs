@@ -19,6 +19,7 @@ use super::search::{
     AttemptError, AttemptResult, LocalReadiness, SearchFailure, accept_if_final, address_of,
     search_learners, search_local_and_other_learners,
 };
+use super::signing::Signing;
 use super::sizes::check_lookup_size;
 use super::{CallError, Feed, LearnerClient, Permissions, confirm_users_patiently};
 use crate::Shared;
@@ -52,6 +53,8 @@ pub struct KvClient {
     /// Whether calls wait for a leader, instead of failing at once, if this node was cut off from
     /// the leader only recently.
     pub(super) waits_for_leader: bool,
+    /// Whether changes carry the signature of their caller.
+    pub(super) signing: Arc<Signing>,
 }
 
 impl KvClient {
@@ -60,7 +63,7 @@ impl KvClient {
     #[must_use]
     pub fn new(shared: Arc<Shared>, gateway: GatewayHandle, feed: Feed) -> Self {
         let learners = LearnerClient::new(shared.clone(), gateway.clone());
-        Self { shared, gateway, learners, feed, waits_for_leader: false }
+        Self { shared, gateway, learners, feed, waits_for_leader: false, signing: Arc::default() }
     }
 
     /// Returns a client whose calls wait for a leader, instead of failing at once, if this node was

@@ -58,7 +58,7 @@ impl From<SearchFailure<()>> for UseHttp {
 pub enum ShortRead<'a> {
     /// A read of a few values of the list.
     Values(Reading),
-    /// A lookup of keys.
+    /// A lookup of keys. The author of the first entry may follow its result.
     Keys {
         /// What to look up.
         lookup: &'a Lookup,
@@ -116,7 +116,11 @@ impl LearnerClient {
             let body = match short {
                 ShortRead::Values(reading) => self.send_reading_over_link(attempt, reading).await?,
                 ShortRead::Keys { lookup, is_linearizable } => {
-                    let encoded = lookup.to_bytes();
+                    // An older learner would decline a lookup that wants an author.
+                    let learner = attempt.learner.node();
+                    let is_old = self.shared.peers.is_too_old(learner, || FormatVersion::AUTHORS);
+                    let encoded =
+                        if is_old { lookup.to_bytes() } else { lookup.to_bytes_wanting_author() };
                     self.send_lookup_over_link(attempt, lookup, &encoded, is_linearizable).await?
                 }
             };

@@ -7,6 +7,7 @@
 //!   `comparisons` measures which learner is the fastest.
 //! - [`LocalLearner`] reads from the learner of this node.
 //! - `permissions` checks a caller's permissions against the user table, which `users` fetches.
+//! - `signing` names the caller of a change, for the history of the keys.
 //! - `problem` and `etcd_error` render the error for each API.
 
 mod changes;
@@ -27,6 +28,7 @@ mod ranges;
 mod responses;
 mod scans;
 mod search;
+mod signing;
 mod sizes;
 mod summary;
 mod users;

@@ -284,7 +284,7 @@ impl Task {
         match call {
             Call::Read(reading, asker) => self.on_read(now, reading, asker),
             Call::Ask(linearizable, lookup, gateway, number) => {
-                self.on_key_lookup(now, linearizable, lookup, gateway, number);
+                self.on_key_lookup(now, linearizable, lookup, false, gateway, number);
             }
             Call::LookUp(request, reply) => self.on_outcome_query(now, request, reply),
             Call::Keys(linearizable, reply) => self.on_store_request(now, linearizable, reply),

@@ -34,7 +34,13 @@ pub(super) struct WaitingRead {
 enum Read {
     Values(Reading, Asker),
     /// A key lookup, with the gateway that sent it and the gateway's request number.
-    Lookup(Lookup, NodeId, u64),
+    Lookup {
+        lookup: Lookup,
+        /// Whether the reply should also have the author of the first entry.
+        wants_author: bool,
+        gateway: NodeId,
+        number: u64,
+    },
     /// The outcome of a command, for an HTTP handler.
     Outcome(CommandId, Reply<Known>),
     /// A copy of the key-value store, for an HTTP handler.
@@ -51,11 +57,13 @@ impl Task {
         let asker = Asker::Gateway { gateway, number };
         let (linearizable, lookup) = match subject {
             Subject::Values(reading) => return self.on_read(now, reading, asker),
-            Subject::Keys { linearizable, lookup } => (linearizable, Lookup::decode(lookup)),
+            Subject::Keys { linearizable, lookup } => {
+                (linearizable, Lookup::decode_wanting_author(lookup))
+            }
         };
         match lookup {
-            Ok(lookup) if !self.is_too_long_for_link(&lookup) => {
-                self.on_key_lookup(now, linearizable, lookup, gateway, number);
+            Ok((lookup, wants_author)) if !self.is_too_long_for_link(&lookup) => {
+                self.on_key_lookup(now, linearizable, lookup, wants_author, gateway, number);
             }
             Ok(_) | Err(_) => self.decline_read(asker),
         }
@@ -82,10 +90,11 @@ impl Task {
         now: Instant,
         linearizable: bool,
         lookup: Lookup,
+        wants_author: bool,
         gateway: NodeId,
         number: u64,
     ) {
-        let read = Read::Lookup(lookup, gateway, number);
+        let read = Read::Lookup { lookup, wants_author, gateway, number };
         if !self.admits_link_reads() || self.has_too_many_waiting_reads() {
             self.decline_read(Asker::Gateway { gateway, number });
         } else if linearizable {
@@ -236,11 +245,17 @@ impl Task {
                     }
                 }
             }
-            Read::Lookup(lookup, gateway, number) => {
+            Read::Lookup { lookup, wants_author, gateway, number } => {
                 let state_machine =
                     self.learner.log().filter(|_| !self.is_too_long_for_link(&lookup));
-                let found = state_machine
-                    .map(|state_machine| state_machine.store().look_up(&lookup).to_bytes());
+                let found = state_machine.map(|state_machine| {
+                    let store = state_machine.store();
+                    if wants_author {
+                        store.look_up_with_author(&lookup)
+                    } else {
+                        store.look_up(&lookup).to_bytes()
+                    }
+                });
                 // Omit a large result, so that the gateway retries over HTTP. Only HTTP responses
                 // have a memory budget for large results.
                 let body = found.filter(|found| found.len() <= SHORT_RESPONSE_BYTES_MAX);
@@ -273,7 +288,7 @@ impl WaitingRead {
     fn is_abandoned(&self, now: Instant) -> bool {
         match &self.read {
             Read::Values(_, Asker::Handler(reply)) => reply.is_closed(),
-            Read::Values(_, Asker::Gateway { .. }) | Read::Lookup(..) => {
+            Read::Values(_, Asker::Gateway { .. }) | Read::Lookup { .. } => {
                 now.since(self.arrived_at) > GATEWAY_READ_WAIT_MAX
             }
             Read::Outcome(_, reply) => reply.is_closed(),

@@ -13,6 +13,7 @@ use paxosd_core::types::{
     Batch, CommandId, FormatVersion, Instant, LogLimits, Operation, Revision,
 };
 
+use super::authors::Authors;
 use super::model::{Model, read};
 use super::transfers::Ledger;
 
@@ -50,6 +51,7 @@ pub(super) struct Judge {
     pub(super) limits: LogLimits,
     pub(super) model: Model,
     pub(super) ledger: Ledger,
+    authors: Authors,
     /// What became of each request when it was applied first.
     pub(super) settled: BTreeMap<CommandId, Outcome>,
     /// What each transaction answered then.
@@ -89,6 +91,7 @@ impl Judge {
             limits,
             model: Model::new(),
             ledger: Ledger::default(),
+            authors: Authors::default(),
             settled: BTreeMap::new(),
             answers: BTreeMap::new(),
             denied: BTreeSet::new(),
@@ -117,7 +120,8 @@ impl Judge {
         let mut outcomes = mine.deliveries.iter();
         self.ledger.index = mine.first_index.previous();
         for command in slot.batch.commands().flatten() {
-            match command.operation {
+            let before = self.model.revision();
+            match command.operation.clone() {
                 Operation::Seal { .. } | Operation::RecordFile { .. } => {}
                 Operation::RaiseFormat { version } => self.on_format(version),
                 Operation::Skip { .. } => self.model.skip_to(self.log.store().revision()),
@@ -131,28 +135,35 @@ impl Judge {
                         self.ledger.index = self.ledger.index.max(last);
                     }
                 }
-                Operation::Keys { request } => match Request::decode(request) {
-                    Ok(Request::Tick(_)) => {
-                        let store = after_ticks.next().expect("each tick has one");
-                        ticks = store.ticks();
-                        self.on_tick(now, &store, &mine.changes)?;
+                Operation::Keys { request } => {
+                    match Request::decode_signed(request).map(|(request, _)| request) {
+                        Ok(Request::Tick(_)) => {
+                            let store = after_ticks.next().expect("each tick has one");
+                            ticks = store.ticks();
+                            self.on_tick(now, &store, &mine.changes)?;
+                        }
+                        Ok(Request::Skip(to)) => self.model.skip_to(to),
+                        Ok(Request::Resize { from, to }) => self.on_resize(from, to)?,
+                        Ok(Request::Expire(to)) => self.on_expire(now, to)?,
+                        Ok(ref request @ Request::WithExtras(ref extras, _)) => {
+                            let delivery = outcomes.next().expect("it has a session");
+                            self.on_transfer(delivery, (request, extras), ticks)?;
+                        }
+                        Ok(request) => {
+                            let outcome = outcomes.next().map_or(Outcome::Refused, |it| it.outcome);
+                            self.on_request(command.id.request_id(), &request, outcome, ticks)?;
+                        }
+                        Err(_) => {}
                     }
-                    Ok(Request::Skip(to)) => self.model.skip_to(to),
-                    Ok(Request::Resize { from, to }) => self.on_resize(from, to)?,
-                    Ok(Request::Expire(to)) => self.on_expire(now, to)?,
-                    Ok(ref request @ Request::WithExtras(ref extras, _)) => {
-                        let delivery = outcomes.next().expect("it has a session");
-                        self.on_transfer(delivery, (request, extras), ticks)?;
-                    }
-                    Ok(request) => {
-                        let outcome = outcomes.next().map_or(Outcome::Refused, |it| it.outcome);
-                        self.on_request(command.id.request_id(), &request, outcome, ticks)?;
-                    }
-                    Err(_) => {}
-                },
+                }
+            }
+            if self.model.revision() > before && self.log.format() >= FormatVersion::AUTHORS {
+                self.authors.on_written(before.next(), &slot.batch, &command.operation);
             }
             self.model.trim();
         }
+        let written = mine.changes.iter().flat_map(|it| &it.events).map(|it| it.entry.clone());
+        self.authors.compare(self.log.store(), written)?;
         self.delivered_at.extend(mine.changes.iter().map(|it| (it.revision, now)));
         self.compare(self.log.store())?;
         self.compare_history(self.log.store())?;
@@ -400,6 +411,7 @@ impl Judge {
             format!("a read sees revision {revision}; {floor} was answered before it began")
         })?;
         self.answered = self.answered.max(revision);
+        self.authors.compare(store, store.all_versions())?;
         let range = Range::of(KeyRange::From([0][..].into()));
         let expected = self.model.at(revision).map(|state| read(&range, state));
         let found = store.range(&range).ok();

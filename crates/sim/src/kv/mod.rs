@@ -1,10 +1,12 @@
 //! The callers of the keys: they send transactions, hold leases and locks, and watch. In one run of
 //! three they are there beside the callers of the list.
 //!
-//! `judge` checks what they see, against the simple `model`. `quotas` changes the size of the
-//! store. `transfers` joins the keys to the list. The watchers here poll the history, as the
+//! `judge` checks what they see, against the simple `model`. `authors` checks the time and the
+//! caller of each version. `quotas` changes the size of the store.
+//! `transfers` joins the keys to the list. The watchers here poll the history, as the
 //! daemon does. `watches` runs the hubs and clients that are to replace that.
 
+mod authors;
 mod judge;
 mod model;
 mod quotas;
@@ -194,13 +196,14 @@ impl World {
         // Callers with and without prefixes share the lease of their gateway.
         let confined = keys.scope.confine(request.clone()).ok();
         let request = confined.filter(|_| number.is_multiple_of(2)).unwrap_or(request);
+        let signature = authors::signature_of(number, &request, keys.judge.log.format());
         let call = Call { gateway, asked, sent: self.now, floor, name: None };
         keys.calls.insert(id, call);
         self.on_begun(number);
         self.trace.note(self.now, Some(gateway), (Kind::Writes, &[number]), || {
             format!("is asked for operation {number}, {request:?}")
         });
-        let request = request.to_bytes();
+        let request = request.to_signed_bytes(&signature);
         self.give(gateway, Arrival::Request { id, request, deadline });
         true
     }

@@ -25,6 +25,8 @@ pub struct Case {
 
 /// All cases.
 pub const CASES: &[Case] = &[
+    Case { bug: Bug::SignatureBeforeFormat, play: upgrades::authors_wait_for_their_format },
+    Case { bug: Bug::TimeBeforeFormat, play: upgrades::authors_wait_for_their_format },
     Case {
         bug: Bug::ExtrasBeforeFormat,
         play: upgrades::a_transaction_with_extras_waits_for_its_format,

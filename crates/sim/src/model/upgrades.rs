@@ -1,7 +1,7 @@
-//! Directed cases for what format versions 8 to 10 change in the store of keys.
+//! Directed cases for what format versions 8 to 11 change in the store of keys.
 
 use paxosd_core::kv::users::{Credential, Edit};
-use paxosd_core::kv::{Op, Put, Request, Store, Txn, TxnLimits};
+use paxosd_core::kv::{Author, Op, Put, Request, Store, Txn, TxnLimits, Writer};
 use paxosd_core::paxos::learner::{Input, Learner};
 use paxosd_core::paxos::message::{Accepted, ToLearner};
 use paxosd_core::types::{Batch, Command, FormatVersion, Operation, Sequence, Slot};
@@ -11,6 +11,9 @@ use super::ground::{self, NOW};
 use super::renewals::id;
 use crate::bank::Transfer;
 use crate::rng::SimRng;
+
+/// The leader's time in every batch.
+const STAMP_MS: u64 = 1_800_000_000_000;
 
 pub(super) fn a_large_transaction_waits_for_its_format() {
     let puts = (0..200).map(|number| Op::Put(Put::new(number.to_string(), "")));
@@ -37,6 +40,23 @@ pub(super) fn a_transaction_with_extras_waits_for_its_format() {
         assert!(sizes(needed - 1) == Some((0, 0)), "a learner applies what an older one refuses");
         assert_eq!(sizes(needed), Some((2, 1)));
     }
+}
+
+pub(super) fn authors_wait_for_their_format() {
+    let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "1"))]));
+    let authors = |format, writer: Writer<'_>| {
+        let write = Operation::Keys { request: put.to_signed_bytes(&writer.to_signature()) };
+        let learner = after([raise(format), Operation::Open, write]);
+        let store = learner.log().expect("the learner has formed").store();
+        store.all_versions().map(|version| store.author_of(&version)).collect::<Vec<_>>()
+    };
+    let ana = Writer::Named("ana");
+    assert!(authors(10, ana).is_empty(), "a learner applies what an older one refuses");
+    let is_unknown = authors(10, Writer::Unknown) == [Author::default()];
+    assert!(is_unknown, "a learner stores what an older one cannot read");
+    let recorded = authors(11, ana);
+    let recorded: Vec<_> = recorded.iter().map(|it| (it.time_ms(), it.writer())).collect();
+    assert_eq!(recorded, [(Some(STAMP_MS), ana)]);
 }
 
 pub(super) fn an_old_token_works_until_its_rotation_is_finished() {
@@ -73,7 +93,7 @@ pub(super) fn after(operations: impl IntoIterator<Item = Operation>) -> Learner 
     for (number, operation) in (1..).zip(operations) {
         let origin = ground::gateway();
         let command = Command { id: id(number), lowest_open: Sequence(0), origin, operation };
-        let (slot, batch) = (Slot::new(number), Batch::of(&[command]));
+        let (slot, batch) = (Slot::new(number), Batch::stamped(&[command], Some(STAMP_MS)));
         let message = ToLearner::Chosen(Accepted { slot, ballot: ballot(5), batch });
         let (from, epoch) = (ground::proposer(0).node(), learner.epoch());
         learner.step(NOW, Input::Received { from, epoch, message }, &mut Vec::new());

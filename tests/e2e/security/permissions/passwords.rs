@@ -1,5 +1,5 @@
 //! A browser logs in with the name and the password of a user, and only an administrator sees the
-//! load of all callers.
+//! load and the addresses of all callers.
 
 use serde_json::{Value, json};
 use testkit::secured::without_tls;
@@ -55,11 +55,50 @@ fn only_an_administrator_sees_the_load_and_it_names_the_users() {
     });
 }
 
-/// Starts a cluster with the administrator `root`, and the user `ann` for the keys in `a/`.
+#[test]
+fn a_reader_sees_the_name_of_a_writer_and_only_an_administrator_sees_an_address() {
+    let cluster = open_cluster();
+    let anonymous = raw::call(cluster.node("client1").api_port, "PUT", "/keys/a/1", &[], b"1");
+    assert_eq!(anonymous.status, 200);
+    enable_users(&cluster);
+    assert_eq!(call(&cluster, ROOT, "PUT /keys/a/2", &json!(1)).status, 200);
+
+    let callers = |pair| {
+        let reads = [
+            ("GET /keys/a/1", "/caller"),
+            ("GET /keys/a/1?addresses=true", "/caller"),
+            ("GET /keys?prefix=a/&addresses=true", "/keys/0/caller"),
+            ("GET /keys?prefix=a/&folders=true", "/keys/0/caller"),
+            ("GET /store/history?addresses=true&key=a/1", "/versions/0/caller"),
+            ("GET /keys/a/2", "/caller"),
+        ];
+        reads.map(|(read, field)| {
+            let response = call(&cluster, pair, read, &Value::Null);
+            assert_eq!(response.status, 200, "{read}: {response:?}");
+            response.json().pointer(field).and_then(Value::as_str).unwrap_or("-").to_owned()
+        })
+    };
+    assert_eq!(callers(ANN), ["-", "-", "-", "-", "-", "root"]);
+    let address = "127.0.0.1";
+    assert_eq!(callers(ROOT), [address, address, address, address, address, "root"]);
+}
+
 fn cluster_with_users() -> Cluster {
+    let cluster = open_cluster();
+    enable_users(&cluster);
+    cluster
+}
+
+/// Starts a cluster that checks no caller yet.
+fn open_cluster() -> Cluster {
     without_tls("the callers here show passwords");
     let mut cluster = prepare(with_only_users);
     start_together(&mut cluster);
+    cluster
+}
+
+/// Adds the administrator `root` and the user `ann` for the keys in `a/`, and enables the checks.
+fn enable_users(cluster: &Cluster) {
     let range = json!({ "permType": "READWRITE", "key": base64("a/"), "range_end": base64("a0") });
     for (path, body) in [
         ("user/add", json!({ "name": "root", "password": "first" })),
@@ -71,10 +110,9 @@ fn cluster_with_users() -> Cluster {
         ("user/grant", json!({ "user": "ann", "role": "team" })),
         ("enable", json!({})),
     ] {
-        let response = call(&cluster, ROOT, &format!("POST /v3/auth/{path}"), &body);
+        let response = call(cluster, ROOT, &format!("POST /v3/auth/{path}"), &body);
         assert_eq!(response.status, 200, "{path}: {response:?}");
     }
-    cluster
 }
 
 /// Makes a call such as `GET /keys` with `pair`, which is a name, a colon and a password.

@@ -23,7 +23,7 @@
 //! | 5 | `RaiseFormat` | the version (4) |
 //! | 6, 9, 12 | `Seal` | the next epoch, in [record](super::record) layout 3, 4 or 5 |
 //! | 7 | `Skip` | the next index (8) |
-//! | 8 | `Keys` | the encoded request to the key-value store |
+//! | 8 | `Keys` | the encoded request to the key-value store, and optionally its caller's signature |
 //! | 10 | `RecordFile` | the first epoch's digest (8), the record's number (8), the listing |
 
 use std::ops::Range;
@@ -106,6 +106,8 @@ const SEAL_WITH_MACHINES: u8 = 12;
 /// the code [`PASS_PREFIX_CODE`], and the user's number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
+/// The code of `Request::Renew`, which follows the operation code [`KEYS`].
+pub(super) const RENEW_REQUEST_CODE: u8 = 4;
 /// The code of `Request::Tick`, which advances the lease clock. It follows the operation code
 /// [`KEYS`].
 pub(super) const TICK_REQUEST_CODE: u8 = 6;
@@ -121,12 +123,14 @@ const FIRST_OPERATION_OFFSET: usize = 4 + 24 + 8 + 1;
 /// this many remaining bytes identify a timestamp.
 const TIMESTAMP_BYTES: usize = 6;
 
-/// Returns whether an encoded command can append to the list of values.
-pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
-    matches!(
-        operation_of(command),
-        Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS_REQUEST_CODE, ..])
-    )
+/// Returns whether the batch of an encoded command needs the leader's timestamp, because the
+/// command may append values or write versions of keys.
+pub(in crate::paxos) fn needs_timestamp(command: &[u8]) -> bool {
+    match operation_of(command) {
+        Some([KEYS, request_code, ..]) => *request_code != RENEW_REQUEST_CODE,
+        Some([WRITE | WRITE_WITH_KEY, ..]) => true,
+        Some(_) | None => false,
+    }
 }
 
 /// Returns the operation of an encoded command, without the caller's credentials ([`Pass`]) that
@@ -246,7 +250,8 @@ impl Batch {
     }
 
     /// Returns the leader's time when it made the batch, in milliseconds since 1970. From format
-    /// version 10 on, each batch that can add values has such a stamp.
+    /// version 10 on, each batch that can add values has such a stamp. From version 11 on, so has
+    /// each batch that can change keys.
     #[doc(hidden)]
     #[must_use]
     pub fn stamp_ms(&self) -> Option<u64> {

@@ -47,7 +47,7 @@ impl Input {
         T::take(self)
     }
 
-    fn take_bytes(&mut self, count: usize) -> Result<Bytes, DecodeError> {
+    pub(super) fn take_bytes(&mut self, count: usize) -> Result<Bytes, DecodeError> {
         match count.checked_sub(self.bytes.len()) {
             None | Some(0) => Ok(self.bytes.split_to(count)),
             Some(missing) => Err(DecodeError::Truncated(missing)),
@@ -96,9 +96,14 @@ pub(super) fn encode(value: &impl Encodable) -> Bytes {
 }
 
 pub(super) fn decode<T: Encodable>(bytes: Bytes) -> Result<T, DecodeError> {
+    let (value, rest) = decode_front(bytes)?;
+    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(rest.len())) }
+}
+
+/// Decodes one value from the front of `bytes`, and also returns the bytes after it.
+pub(super) fn decode_front<T: Encodable>(bytes: Bytes) -> Result<(T, Bytes), DecodeError> {
     let mut input = Input { bytes, depth: 0 };
-    let value = input.take()?;
-    if input.bytes.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(input.bytes.len())) }
+    Ok((input.take()?, input.bytes))
 }
 
 /// Gives each type public `to_bytes` and `decode` functions.
@@ -293,7 +298,7 @@ encode_enums! {
     }
     Piece {
         1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota),
-        9 = Users(table), 10 = Logins(logins), 11 = OwnId
+        9 = Users(table), 10 = Logins(logins), 11 = OwnId, 12 = AuthoredEntries(entries, authors)
     }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }

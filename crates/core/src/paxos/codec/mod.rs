@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`command`] | commands, and the batch of a slot | records, messages |
 //! | `kv` | requests to the keys, their results, and the key-value store | commands, snapshots |
+//! | `author` | the time and the caller of a version of a key | commands, snapshots, links |
 //! | `users` | the table of users and its edits | commands, snapshots |
 //! | [`record`] | the records of journals and logs | segments, value files, backups |
 //! | [`snapshot`] | the state of a learner, without the keys | checkpoints, snapshots |
@@ -15,6 +16,7 @@
 //! [`FormatVersion`](crate::types::FormatVersion); see "Format versions" in
 //! `docs/internals/protocol.md`.
 
+mod author;
 pub mod command;
 pub mod frame;
 mod kv;

@@ -139,6 +139,10 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// The current leader's term, as `Term::to_numbers` encodes it. From format version 10 on.
     #[prost(uint64, repeated, tag = "16")]
     pub(in crate::paxos) term: Vec<u64>,
+    /// The last revision that was imported from etcd. An older binary drops this field. The
+    /// imported versions then have an unknown author, and nothing else changes.
+    #[prost(uint64, tag = "17")]
+    pub(in crate::paxos) imported_through: u64,
 }
 
 /// The key-value store, as binaries of format version 5 wrote it.

@@ -7,14 +7,13 @@
 use bytes::Bytes;
 
 use super::command::{
-    COMMAND_HEADER_BYTES, KEYS, OPEN, PASS_BYTES, PASS_PREFIX_CODE, TICK_REQUEST_CODE,
+    COMMAND_HEADER_BYTES, KEYS, OPEN, PASS_BYTES, PASS_PREFIX_CODE, RENEW_REQUEST_CODE,
+    TICK_REQUEST_CODE,
 };
 use crate::kv::Request;
 use crate::types::Operation;
 use crate::types::planted::{Bug, planted};
 
-/// The code of `Request::Renew`, which follows the operation code [`KEYS`].
-const RENEW_REQUEST_CODE: u8 = 4;
 /// The code of `Request::Within`, which wraps the request of a caller who is limited to some keys.
 const WITHIN_REQUEST_CODE: u8 = 10;
 

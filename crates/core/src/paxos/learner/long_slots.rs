@@ -36,9 +36,9 @@ pub(super) fn highest_slot_if_slow_to_apply(
             };
             work_budget.is_repeat =
                 matches!(state_machine.look_up(command.id), Outcome::Keys { .. });
-            Request::decode(request)
+            Request::decode_signed(request)
                 .ok()
-                .is_none_or(|request| work_budget.request(&request).is_some())
+                .is_none_or(|(request, _)| work_budget.request(&request).is_some())
         })
     };
     let is_long = !slots.iter().filter(|it| it.slot > state_machine.slot()).all(is_short);

@@ -7,7 +7,9 @@
 
 use super::receipts::KeyReusedBy;
 use super::{Outcome, StateMachine};
-use crate::kv::{Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnResult};
+use crate::kv::{
+    Attribution, Changes, Extras, Receipt, Refusal, Request, RequestResult, TxnResult,
+};
 use crate::types::planted::{Bug, planted};
 use crate::types::{CommandId, Index};
 
@@ -37,13 +39,15 @@ impl StateMachine {
         command: CommandId,
         extras: &Extras,
         txn: &Request,
+        by: Option<Attribution<'_>>,
         changes: &mut Vec<Changes>,
     ) -> Result<RequestResult, Outcome> {
         if let Some(known) = extras.once.and_then(|once| self.receipts.known_outcome(once)) {
             return Ok(self.rebuild_result(txn, known.map_err(|_| Outcome::KeyReused)?));
         }
         let before = self.store.revision();
-        let answer = self.run_txn(extras, txn, changes).inspect_err(|_| {
+        let by = by.filter(|_| !planted(Bug::ExtrasLoseAuthor));
+        let answer = self.run_txn(extras, txn, by, changes).inspect_err(|_| {
             if planted(Bug::AppendWhenRefused) {
                 self.list.append(command, &extras.then);
             }
@@ -101,6 +105,7 @@ impl StateMachine {
         &mut self,
         extras: &Extras,
         txn: &Request,
+        by: Option<Attribution<'_>>,
         changes: &mut Vec<Changes>,
     ) -> Result<TxnResult, Refusal> {
         let index_matches = extras.last_index.is_none_or(|last| last == self.index());
@@ -108,9 +113,9 @@ impl StateMachine {
         // last index. So that copy skips the index check and passes the whole transaction to its
         // store, which then sees the leases of both branches.
         let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
-            self.apply_to_store(txn, changes)?.of_branch(true)
+            self.apply_to_store(txn, by, changes)?.of_branch(true)
         } else {
-            self.apply_to_store(&txn.branch(false), changes)?.of_branch(false)
+            self.apply_to_store(&txn.branch(false), by, changes)?.of_branch(false)
         };
         Ok(answer.expect("extras stand only around a transaction"))
     }

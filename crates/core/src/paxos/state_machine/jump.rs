@@ -174,7 +174,7 @@ mod tests {
     /// The state of a cluster that is restored from `backup` when the clock shows `clock_ms`.
     fn restored(backup: &StateMachine, clock_ms: u64) -> StateMachine {
         let mut log = StateMachine::from_snapshot(LIMITS, backup.snapshot()).unwrap();
-        log.apply_to_store(&log.skip_revisions(), &mut Vec::new()).unwrap();
+        log.apply_to_store(&log.skip_revisions(), None, &mut Vec::new()).unwrap();
         let batch = log.jump().batch(node(1), clock_ms);
         log.deliver(log.slot().next(), ballot(5, 1), batch).unwrap();
         assert_eq!(log.store().compacted(), log.store().revision());

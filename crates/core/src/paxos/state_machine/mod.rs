@@ -48,7 +48,9 @@ pub use self::term::Term;
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, Snapshot, StateMachineBytes, StoreBytes};
-use crate::kv::{Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, RequestResult, Store};
+use crate::kv::{
+    Attribution, Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, RequestResult, Store,
+};
 
 /// The outcome of one delivered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -211,7 +213,8 @@ impl StateMachine {
     /// Creates a state that contains the imported `store`, as if slot 1 had written it. No learner
     /// has that slot in its files, so the other learners get a snapshot instead.
     #[must_use]
-    pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
+    pub(crate) fn with_keys(limits: LogLimits, mut store: Store) -> Self {
+        store.mark_imported_through(store.revision());
         let keys_hash = store.digest();
         let format = if store.users().is_used() {
             FormatVersion::USERS
@@ -352,6 +355,7 @@ impl StateMachine {
         let mut deliveries = Vec::new();
         let mut begins = None;
         let mut changes = Vec::new();
+        let mut time_ms = None;
         for (position, command) in (0_u32..).zip(batch.commands()) {
             let command = match command {
                 Ok(command) => command,
@@ -398,7 +402,9 @@ impl StateMachine {
             }
             let before = self.index();
             if let Operation::Keys { request } = &command.operation {
-                let delivery = self.apply_keys_request(&command, pass, request, &mut changes);
+                let time_ms = *time_ms.get_or_insert_with(|| batch.stamp_ms().unwrap_or(0));
+                let delivery =
+                    self.apply_keys_request(&command, pass, request, time_ms, &mut changes);
                 if self.index() == before {
                     skipped.push(position);
                 } else if delivery.as_ref().is_some_and(Delivery::ran_else_branch) {
@@ -485,6 +491,7 @@ impl StateMachine {
             txn_values: self.txn_value_count,
             receipts: self.receipts.to_bytes(),
             term: self.term.to_numbers(),
+            imported_through: self.store.imported_through().get(),
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
@@ -511,6 +518,7 @@ impl StateMachine {
         log.sessions =
             Sessions::restore(snapshot.total_use_count, sessions.map(snapshot::decode_session))?;
         log.kv_request_count = snapshot.requests;
+        log.store.mark_imported_through(Revision::new(snapshot.imported_through));
         log.jumped_ms = snapshot.jumped_ms;
         log.file_record =
             snapshot.file.map(|mut bytes| take_file_record(&mut bytes)).transpose().ok()?;
@@ -539,7 +547,7 @@ impl StateMachine {
             // Gaps in the list's indices show that the cluster was restored from a backup. That
             // backup had no key-value store, but the original cluster may have added one later. So
             // skip the revisions that callers may have seen there.
-            self.apply_to_store(&self.skip_revisions(), &mut Vec::new()).ok();
+            self.apply_to_store(&self.skip_revisions(), None, &mut Vec::new()).ok();
         }
         // From `OWN_IDS` on, a new key-value store gets its own cluster id. An existing store keeps
         // its old id, because callers may already have seen it.
@@ -548,7 +556,7 @@ impl StateMachine {
             self.store.begin_with_own_id();
         }
         if begins(FormatVersion::MANY_KEYS) {
-            self.apply_to_store(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
+            self.apply_to_store(&Request::Limit(Limits::raised()), None, &mut Vec::new()).ok();
         }
         if begins(FormatVersion::QUOTAS) || planted(Bug::QuotaBeforeFormat) {
             self.store.begin_quota();
@@ -571,27 +579,28 @@ impl StateMachine {
     }
 
     /// Applies a request to the key-value store, unless it was delivered before. Returns `None` for
-    /// a request without a session, because no gateway waits for its outcome.
+    /// a request without a session, because no gateway waits for its outcome. `time_ms` is the
+    /// timestamp of the request's batch, or 0.
     fn apply_keys_request(
         &mut self,
         command: &Command,
         pass: Option<Pass>,
         request: &Bytes,
+        time_ms: u64,
         changes: &mut Vec<Changes>,
     ) -> Option<Delivery> {
         let deliver = |outcome, answer: Option<RequestResult>| {
             let answer = answer.map(Box::new);
             Some(Delivery { id: command.id, origin: command.origin, outcome, answer })
         };
-        let request = Request::decode(request.clone())
-            .ok()
-            .filter(|decoded| self.is_allowed_by_format_version(decoded));
+        let (request, signature) = self.decode_if_supported(request).unzip();
+        let by = self.attribution(time_ms, signature.as_deref().unwrap_or_default());
         if let Some(request) = &request
             && !request.has_session()
         {
             // Requests from learners and leaders have no session. They are idempotent, so a
             // duplicate changes nothing.
-            self.apply_to_store(request, changes).ok();
+            self.apply_to_store(request, by, changes).ok();
             self.jumped_ms =
                 Jump::covered_until_ms_of_command(command.id).unwrap_or(self.jumped_ms);
             return None;
@@ -620,8 +629,10 @@ impl StateMachine {
             Some(whole @ Request::WithExtras(extras, txn)) => whole
                 .check()
                 .map_err(Outcome::KeysRefused)
-                .and_then(|()| self.apply_with_extras(command.id, extras, txn, changes)),
-            Some(request) => self.apply_to_store(request, changes).map_err(Outcome::KeysRefused),
+                .and_then(|()| self.apply_with_extras(command.id, extras, txn, by, changes)),
+            Some(request) => {
+                self.apply_to_store(request, by, changes).map_err(Outcome::KeysRefused)
+            }
             None => Err(Outcome::KeysRefused(Refusal::Malformed)),
         };
         let outcome = match &applied {
@@ -656,6 +667,24 @@ impl StateMachine {
     #[must_use]
     pub fn jump(&self) -> Jump {
         Jump::after(self.store.revision(), self.jumped_ms)
+    }
+
+    /// Decodes a request to the key-value store, and its signature. Returns `None` if the request
+    /// is malformed, or if the request or its signature needs a later format version.
+    fn decode_if_supported(&self, encoded: &Bytes) -> Option<(Request, Bytes)> {
+        let (request, signature) = Request::decode_signed(encoded.clone()).ok()?;
+        let allows_signatures =
+            self.format >= FormatVersion::AUTHORS || planted(Bug::SignatureBeforeFormat);
+        let is_supported = (signature.is_empty() || allows_signatures)
+            && self.is_allowed_by_format_version(&request);
+        is_supported.then_some((request, signature))
+    }
+
+    /// Returns the source of the author of new versions, or `None` if the active format version
+    /// records no authors.
+    fn attribution<'a>(&self, time_ms: u64, signature: &'a [u8]) -> Option<Attribution<'a>> {
+        let has_authors = self.format >= FormatVersion::AUTHORS || planted(Bug::TimeBeforeFormat);
+        has_authors.then_some(Attribution { time_ms, signature })
     }
 
     /// Returns whether the active format version supports `request`. If not, an older binary may
@@ -698,10 +727,11 @@ impl StateMachine {
     fn apply_to_store(
         &mut self,
         request: &Request,
+        by: Option<Attribution<'_>>,
         changes: &mut Vec<Changes>,
     ) -> Result<RequestResult, Refusal> {
         let before = self.store.revision();
-        let answer = self.store.apply_recording(request, changes)?;
+        let answer = self.store.apply_recording(request, by, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
         if let RequestResult::Txn(_) = answer {
             self.receipts.advance_clock();

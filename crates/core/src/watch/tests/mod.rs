@@ -198,7 +198,7 @@ impl Cluster {
         let (mut effects, mut changes) = (Vec::new(), Vec::new());
         if learner.is_connected {
             for request in learner.missed.drain(..) {
-                learner.store.apply_recording(&request, &mut changes).unwrap();
+                learner.store.apply_recording(&request, None, &mut changes).unwrap();
             }
             for changes in changes {
                 learner.hub.step(hub::Input::Applied(changes), &mut effects);

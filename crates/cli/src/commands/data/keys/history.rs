@@ -1,6 +1,8 @@
 //! `paxosd keys history`: prints the earlier versions of one key.
 
-use paxosd_client::{Change, ChangeKind, ErrorKind};
+use std::io::{self, IsTerminal as _};
+
+use paxosd_client::{Cause, Change, ChangeKind, Entry, ErrorKind};
 use paxosd_config::Env;
 
 use crate::args::{Format, HistoryArgs};
@@ -9,9 +11,14 @@ use crate::connect::connect;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, escape_for_display};
 
+/// Stands for a time or a caller that the cluster has not recorded, or does not show to this user.
+const UNKNOWN: &str = "(unknown)";
+
 /// Prints the versions of the key, newest first, up to `--limit`.
 pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
+    // Scripts split the lines into three fields, so the additional ones must be requested.
+    let is_long = args.long || io::stdout().is_terminal();
     let mut before = args.before;
     let mut remaining = args.limit;
     loop {
@@ -24,9 +31,8 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
             return output::print_json_response(page);
         }
         let page = page?.into_inner();
-        output::print_bytes(
-            page.versions.iter().map(format_version_line).collect::<String>().as_bytes(),
-        )?;
+        let lines = page.versions.iter().map(|version| format_version_line(version, is_long));
+        output::print_bytes(lines.collect::<String>().as_bytes())?;
         let Some(oldest) = page.versions.last() else {
             let why =
                 format!("the history has no {}version of this key", older_word_if_paging(before));
@@ -54,12 +60,25 @@ const fn older_word_if_paging(before: Option<u64>) -> &'static str {
     if before.is_some() { "older " } else { "" }
 }
 
-fn format_version_line(Change { kind, entry, .. }: &Change) -> String {
+fn format_version_line(Change { kind, entry, .. }: &Change, is_long: bool) -> String {
+    let author = if is_long { format_time_and_caller(entry) } else { String::new() };
     if *kind == ChangeKind::Put {
-        format!("{}\tput\t{}\n", entry.revision, escape_for_display(&entry.value))
+        format!("{}\t{author}put\t{}\n", entry.revision, escape_for_display(&entry.value))
     } else {
-        format!("{}\tdelete\n", entry.revision)
+        format!("{}\t{author}delete\n", entry.revision)
     }
+}
+
+/// Returns the two fields, each followed by a tab.
+fn format_time_and_caller(entry: &Entry) -> String {
+    let time = entry.time.as_deref().unwrap_or(UNKNOWN);
+    let caller = match (&entry.caller, entry.cause) {
+        (Some(caller), _) => caller,
+        (None, Some(Cause::LeaseExpiry)) => "(lease expired)",
+        (None, Some(Cause::Import)) => "(imported)",
+        (None, _) => UNKNOWN,
+    };
+    format!("{}\t{}\t", escape_for_display(time.as_bytes()), escape_for_display(caller.as_bytes()))
 }
 
 /// Adds an upgrade hint to a 404. Only an older node, which does not have the route, responds with

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use crate::paxos::codec::command::{BatchBuilder, may_append};
+use crate::paxos::codec::command::{BatchBuilder, needs_timestamp};
 use crate::paxos::codec::urgent::is_urgent;
 use crate::paxos::message::Submission;
 use crate::paxos::proposer::ProposerSettings;
@@ -155,7 +155,7 @@ impl Queue {
     /// urgent commands fill a whole batch, the next batch is reserved for writes.
     ///
     /// `timestamp_ms` supplies the batch's timestamp, and is called only if a command may append
-    /// values.
+    /// values or change keys.
     pub(crate) fn take_batch(
         &mut self,
         bytes_max: usize,
@@ -170,7 +170,7 @@ impl Queue {
         let bytes = if takes_all { self.bytes() } else { 0 };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
         let mut submission_ids = Vec::with_capacity(commands);
-        let mut appends = false;
+        let mut is_timed = false;
         // Moves at most `free_bytes` bytes from a lane into the batch, and returns how many it has
         // moved.
         let mut take = |lane: &mut Lane, free_bytes: usize| {
@@ -182,7 +182,7 @@ impl Queue {
                 && let Some((submission_id, command)) = lane.pop()
             {
                 builder.push(&command);
-                appends = appends || may_append(&command);
+                is_timed = is_timed || needs_timestamp(&command);
                 self.ids.remove(&submission_id.1);
                 submission_ids.push(submission_id);
                 taken += next;
@@ -197,7 +197,7 @@ impl Queue {
         let write_bytes = take(&mut self.write_lane, window.free_bytes().max(first.unwrap_or(0)));
         self.is_write_lane_starved = first.is_some() && write_bytes == 0;
         PackedBatch {
-            batch: builder.finish_at(appends.then(timestamp_ms).flatten()),
+            batch: builder.finish_at(is_timed.then(timestamp_ms).flatten()),
             submission_ids,
             write_bytes,
         }

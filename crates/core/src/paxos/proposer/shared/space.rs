@@ -77,7 +77,7 @@ pub(super) fn adds_data(command: &Bytes) -> bool {
     match Command::decode(command.clone()).map(|command| command.operation.split().1) {
         Ok(Operation::Write { .. } | Operation::WithPass { .. }) | Err(_) => true,
         Ok(Operation::Keys { request }) => {
-            Request::decode(request).ok().is_none_or(|request| request.adds_data())
+            Request::decode_signed(request).ok().is_none_or(|(request, _)| request.adds_data())
         }
         Ok(
             Operation::Open
