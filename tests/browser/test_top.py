@@ -28,6 +28,7 @@ def load(writes: float, reads: float, watches: int = 0, streams: int = 0) -> Jso
     }
 
 
+SIZE_OF_ORDERS: Json = {"keys": 91200, "bytes": 48e6, "history_bytes": 9e6}
 UNKNOWN_SIZE: Json = {"keys": None, "bytes": None}
 
 TOP: Json = {
@@ -44,7 +45,7 @@ TOP: Json = {
         {"name": None, **load(4.5, 40, 0, 3)},
     ],
     "prefixes": [
-        {"name": "orders/", "kind": "folder", "keys": 91200, "bytes": 48e6, **load(1130, 2210, 3)},
+        {"name": "orders/", "kind": "folder", **SIZE_OF_ORDERS, **load(1130, 2210, 3)},
         {"name": "/registry/pods/", "kind": "folder", "keys": 5120, "bytes": 21e6, **load(96, 970, 212)},
         {"name": "", "kind": "keys", "keys": 3, "bytes": 420, **load(0, 40)},
         {"name": "", "kind": "leases", **UNKNOWN_SIZE, **load(24, 0)},
@@ -64,7 +65,7 @@ TOP: Json = {
 def test_it_polls_sorts_and_narrows_the_load(visit: Visit, serve: Serve, pictures: Path) -> None:
     top = dict(TOP)
     page, queries = open_top(visit, serve, top, width=1100)
-    figures = ["1,130", "2,210", "464 kB", "2.7 MB", "3", "0", "91,200", "48 MB"]
+    figures = ["1,130", "2,210", "464 kB", "2.7 MB", "3", "0", "91,200", "48 MB", "9 MB"]
     expect(page.locator("#prefixes tbody tr").first.locator("td")).to_have_text(figures)
     expect(page.locator("#callers tbody th")).to_have_text(["orders", "apiserver", "Other callers"])
     page.screenshot(path=pictures / "load.png", full_page=True)

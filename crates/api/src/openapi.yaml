@@ -354,6 +354,7 @@ paths:
                             kind: {type: string, enum: [folder, keys, list, leases, other]}
                             keys: {type: [integer, "null"]}
                             bytes: {type: [integer, "null"]}
+                            history_bytes: {type: [integer, "null"]}
                   store:
                     type: [object, "null"]
                     properties:
@@ -410,6 +411,10 @@ paths:
           in: query
           description: List only folders, and sum up the other keys in `direct`.
           schema: {type: boolean, default: false}
+        - name: history
+          in: query
+          description: Like `folders`, but count the replaced versions and the deletions in the history.
+          schema: {type: boolean, default: false}
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/timeout"
       responses:
@@ -429,6 +434,7 @@ paths:
                   has_more: {type: boolean}
                   largest: {type: array, items: {$ref: "#/components/schemas/Share"}}
                   direct: {$ref: "#/components/schemas/Share"}
+                  is_history: {type: boolean}
         default: {$ref: "#/components/responses/Problem"}
   /store/history:
     get:
@@ -1376,7 +1382,7 @@ components:
         application/json:
           schema: {type: object, required: [in_force], properties: {in_force: {type: boolean}}}
     Problem:
-      description: An error. After 429 and 503, a write was not applied, and can be sent again.
+      description: An error. After 429 and 503, a write can be sent again. It was not applied, unless `outcome` is `unknown`.
       content: &problem {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotFound: {description: It does not exist., content: *problem}
     Gone: {description: The history or the list does not reach back that far., content: *problem}

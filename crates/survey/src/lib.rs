@@ -65,7 +65,7 @@ pub use edit::PendingEdit;
 pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
 #[doc(hidden)]
-pub use findings::SLOW_SYNC_MS;
+pub use findings::{SLOW_SYNC_MS, WRITES_WAIT_KIND};
 #[doc(hidden)]
 pub use hosts::own_slow_lookups;
 pub use live::{Live, Source};

@@ -77,6 +77,8 @@ pub struct PrefixRow {
     pub keys: Option<u64>,
     /// Their size as the quota counts it, if that is known.
     pub bytes: Option<u64>,
+    /// The size of the replaced versions and the deletions that the history keeps, if there are any.
+    pub history_bytes: Option<u64>,
     #[serde(flatten)]
     pub load: Load,
 }
@@ -213,6 +215,7 @@ impl PrefixRow {
             |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).reduce(u64::saturating_add);
         self.keys = sum(self.keys, other.keys);
         self.bytes = sum(self.bytes, other.bytes);
+        self.history_bytes = sum(self.history_bytes, other.history_bytes);
         self.load += other.load;
     }
 }

@@ -98,6 +98,22 @@ fn folders_have_their_sizes_and_names_stay_text() {
 }
 
 #[test]
+fn a_folder_whose_keys_are_deleted_still_has_its_history() {
+    let cluster = start();
+    for line in ["put jobs/1 first", "put jobs/1 second", "delete jobs/1", "put config/a 1"] {
+        ok(&cluster, &format!("keys {line}"));
+    }
+
+    let top = report(&cluster, "top --sort size -o json");
+    assert_eq!(names(&top), ["config/", "jobs/"]);
+    // Two values and the deletion, each with the key and the overhead of a version.
+    let history_bytes = "first".len() + "second".len() + 3 * ("jobs/1".len() + 128);
+    let sizes = |row: usize| ["bytes", "history_bytes"].map(|it| top["prefixes"][row][it].clone());
+    assert_eq!(sizes(1), [Value::Null, json!(history_bytes)]);
+    assert_eq!(sizes(0)[1], Value::Null);
+}
+
+#[test]
 fn a_call_that_waits_for_a_quorum_is_logged_with_its_keys_and_its_phase() {
     let mut cluster = Cluster::start();
     cluster.wait_for_format();

@@ -22,6 +22,7 @@ const LOAD_COLUMNS = [
 const SIZE_COLUMNS = [
     { field: "keys", title: "view_keys", format: count },
     { field: "bytes", title: "top_size", format: size },
+    { field: "history_bytes", title: "versions", format: size },
 ];
 
 /** For each order, the fields whose sum ranks the rows. The first order is the default. */

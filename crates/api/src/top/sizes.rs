@@ -1,6 +1,6 @@
 //! Fetches the sizes of the store and of its folders from a learner.
 //!
-//! A learner visits every key of a folder to find its size. So the result is kept for a while, and
+//! A learner visits every version in a folder to find its size. So the result is kept for a while, and
 //! the viewers of one node wait for each other.
 
 use std::time::{Duration, Instant};
@@ -45,6 +45,26 @@ struct Usage {
     largest: Vec<Share>,
     /// The keys in no subfolder. An older learner lists each of them in `largest` instead.
     direct: Option<Share>,
+    /// Whether the response is about the history. An older learner always reports the keys.
+    #[serde(default)]
+    is_history: bool,
+}
+
+/// Which versions a size counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Counted {
+    Keys,
+    History,
+}
+
+impl Counted {
+    /// Returns `row` with the size of `count` such versions, which take `bytes`.
+    fn in_row(self, row: PrefixRow, count: u64, bytes: u64) -> PrefixRow {
+        match self {
+            Self::Keys => PrefixRow { keys: Some(count), bytes: Some(bytes), ..row },
+            Self::History => PrefixRow { history_bytes: Some(bytes), ..row },
+        }
+    }
 }
 
 /// A key or a subfolder in that response.
@@ -76,7 +96,11 @@ impl SizeCache {
             return folder.rows.clone();
         }
         // A failure is kept too, so that viewers do not add to the load of a slow learner.
-        let rows = self.fetch_rows(prefix).await.unwrap_or_default();
+        let (keys, history) = tokio::join!(
+            self.fetch_rows(prefix, Counted::Keys),
+            self.fetch_rows(prefix, Counted::History)
+        );
+        let rows: Vec<_> = keys.into_iter().chain(history).flatten().collect();
         if folders.len() == KEPT_FOLDERS_MAX {
             folders.remove(0);
         }
@@ -85,15 +109,18 @@ impl SizeCache {
         rows
     }
 
-    async fn fetch_rows(&self, prefix: &str) -> Option<Vec<PrefixRow>> {
-        let with_size =
-            |row, keys, bytes| PrefixRow { keys: Some(keys), bytes: Some(bytes), ..row };
+    async fn fetch_rows(&self, prefix: &str, counted: Counted) -> Option<Vec<PrefixRow>> {
+        let is_history = counted == Counted::History;
+        let options = format!("{USAGE_OPTIONS}&limit={ROWS_MAX}&history={is_history}");
         let mut rows = Vec::new();
         let mut unvisited = vec![prefix.to_owned()];
         while let Some(folder) = unvisited.pop() {
             let encoded = utf8_percent_encode(&folder, NON_ALPHANUMERIC);
-            let path = format!("/store/usage?prefix={encoded}&limit={ROWS_MAX}&{USAGE_OPTIONS}");
+            let path = format!("/store/usage?prefix={encoded}&{options}");
             let mut rest: Usage = self.learners.get_json(&path, LEARNER_TIMEOUT).await?;
+            if rest.is_history != is_history {
+                return None;
+            }
             let direct = rest.direct.filter(|direct| direct.count > 0);
             for Share { name, count, bytes } in rest.largest.into_iter().chain(direct) {
                 let Some(name) = name else { continue };
@@ -103,11 +130,11 @@ impl SizeCache {
                 if prefix.is_empty() && name != folder && SKIPPED_FOLDERS.contains(&&*name) {
                     unvisited.push(name);
                 } else {
-                    rows.push(with_size(PrefixRow::containing(prefix, &name)?, count, bytes));
+                    rows.push(counted.in_row(PrefixRow::containing(prefix, &name)?, count, bytes));
                 }
             }
             if rest.count > 0 {
-                rows.push(with_size(PrefixRow::default(), rest.count, rest.bytes));
+                rows.push(counted.in_row(PrefixRow::default(), rest.count, rest.bytes));
             }
         }
         Some(rows)

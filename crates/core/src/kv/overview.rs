@@ -64,7 +64,7 @@ impl Store {
     /// keys and folders directly below it, largest first. Visits each key with the prefix once.
     #[must_use]
     pub fn shares<'a>(&'a self, prefix: &'a [u8], limit: usize) -> (Share<'a>, Vec<Share<'a>>) {
-        self.shares_among(prefix, limit, |_| true)
+        shares_among(self.versions.newest_with_prefix(prefix), prefix, limit, |_| true)
     }
 
     /// Like [`Store::shares`], but lists only folders. The second result has the sum of the keys
@@ -76,47 +76,19 @@ impl Store {
         prefix: &'a [u8],
         limit: usize,
     ) -> (Share<'a>, Share<'a>, Vec<Share<'a>>) {
-        let mut direct = Share { name: prefix, count: 0, bytes: 0 };
-        let (total, folders) = self.shares_among(prefix, limit, |share| {
-            let is_folder = folder_of(prefix, share.name).is_some();
-            if !is_folder {
-                direct.count += share.count;
-                direct.bytes += share.bytes;
-            }
-            is_folder
-        });
-        (total, direct, folders)
+        folder_shares_of(self.versions.newest_with_prefix(prefix), prefix, limit)
     }
 
-    /// Like [`Store::shares`], but lists only the keys and folders for which `is_listed` is true.
-    fn shares_among<'a>(
+    /// Like [`Store::folder_shares`], but counts the replaced versions and the deletions in the
+    /// history. For a moment after a compaction, the result also counts compacted versions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn history_shares<'a>(
         &'a self,
         prefix: &'a [u8],
         limit: usize,
-        mut is_listed: impl FnMut(&Share<'a>) -> bool,
-    ) -> (Share<'a>, Vec<Share<'a>>) {
-        let mut total = Share { name: prefix, count: 0, bytes: 0 };
-        let mut largest = BTreeMap::new();
-        let name_of = |entry: &'a Entry| {
-            let key = entry.key().as_bytes();
-            folder_of(prefix, key).unwrap_or(key)
-        };
-        let mut entries = self.versions.newest_with_prefix(prefix).peekable();
-        while let Some(name) = entries.peek().copied().map(name_of) {
-            let group = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
-            let (count, bytes) =
-                group.fold((0, 0), |(count, sum), entry| (count + 1, sum + entry.bytes()));
-            total.count += count;
-            total.bytes += bytes;
-            let share = Share { name, count, bytes };
-            if is_listed(&share) {
-                largest.insert((Reverse(bytes), name), share);
-            }
-            if largest.len() > limit {
-                largest.pop_last();
-            }
-        }
-        (total, largest.into_values().collect())
+    ) -> (Share<'a>, Share<'a>, Vec<Share<'a>>) {
+        folder_shares_of(self.versions.superseded_with_prefix(prefix), prefix, limit)
     }
 
     /// The keys and folders directly below `prefix` that come after the key or folder `after`. Each
@@ -193,6 +165,56 @@ impl Store {
         }
         locks.into_values().collect()
     }
+}
+
+/// Returns the result of [`Store::folder_shares`] for `entries`, which are sorted by their keys.
+fn folder_shares_of<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    prefix: &'a [u8],
+    limit: usize,
+) -> (Share<'a>, Share<'a>, Vec<Share<'a>>) {
+    let mut direct = Share { name: prefix, count: 0, bytes: 0 };
+    let (total, folders) = shares_among(entries, prefix, limit, |share| {
+        let is_folder = folder_of(prefix, share.name).is_some();
+        if !is_folder {
+            direct.count += share.count;
+            direct.bytes += share.bytes;
+        }
+        is_folder
+    });
+    (total, direct, folders)
+}
+
+/// Returns the result of [`Store::shares`] for `entries`, which are sorted by their keys. Lists only
+/// the keys and folders for which `is_listed` is true.
+fn shares_among<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    prefix: &'a [u8],
+    limit: usize,
+    mut is_listed: impl FnMut(&Share<'a>) -> bool,
+) -> (Share<'a>, Vec<Share<'a>>) {
+    let mut total = Share { name: prefix, count: 0, bytes: 0 };
+    let mut largest = BTreeMap::new();
+    let name_of = |entry: &'a Entry| {
+        let key = entry.key().as_bytes();
+        folder_of(prefix, key).unwrap_or(key)
+    };
+    let mut entries = entries.peekable();
+    while let Some(name) = entries.peek().copied().map(name_of) {
+        let group = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
+        let (count, bytes) =
+            group.fold((0, 0), |(count, sum), entry| (count + 1, sum + entry.bytes()));
+        total.count += count;
+        total.bytes += bytes;
+        let share = Share { name, count, bytes };
+        if is_listed(&share) {
+            largest.insert((Reverse(bytes), name), share);
+        }
+        if largest.len() > limit {
+            largest.pop_last();
+        }
+    }
+    (total, largest.into_values().collect())
 }
 
 /// The folder directly below `prefix` that contains `key`, if there is one.

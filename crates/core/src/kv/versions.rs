@@ -258,6 +258,13 @@ impl Versions {
         from.take_while(|entry| entry.key().as_bytes().starts_with(prefix))
     }
 
+    /// The replaced versions and the deletions of the keys with `prefix`, in the order of the keys.
+    /// They include compacted versions that are not freed yet.
+    pub(super) fn superseded_with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
+        let from = self.superseded.range((Key::new(prefix), Revision::ZERO)..);
+        from.map(|(_, entry)| entry).take_while(|entry| entry.key().as_bytes().starts_with(prefix))
+    }
+
     /// Raises the newest revision to `to` without changing any key.
     pub(super) fn skip_to(&mut self, to: Revision) {
         self.revision = self.revision.max(to);

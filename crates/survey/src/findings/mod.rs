@@ -59,6 +59,7 @@ use std::collections::BTreeMap;
 use paxosd_core::types::{NodeId, Role};
 
 pub(super) use self::credentials::Credentials;
+pub use self::network::WRITES_WAIT_KIND;
 pub use self::slowness::SLOW_SYNC_MS;
 use super::ask::QueriedNode;
 use super::cluster::{Finding, Severity, Votes};

@@ -16,7 +16,7 @@ const WARN_AFTER_LINK_CORRUPTION_FOR_S: u64 = 600;
 /// matches that enum exhaustively.
 const LEADER_FAR_KIND: &str = "leader_far";
 /// The finding kind for writes that queue up at a node.
-const WRITES_WAIT_KIND: &str = "writes_wait";
+pub const WRITES_WAIT_KIND: &str = "writes_wait";
 
 /// A change of leader is suggested only if the leader's round trip to a quorum is at least twice
 /// that of another proposer, plus this many milliseconds.

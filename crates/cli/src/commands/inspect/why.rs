@@ -4,7 +4,7 @@ use paxosd_config::{Config, Env};
 use paxosd_storage::member_table;
 use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::top::Sort;
-use paxosd_survey::{Cluster, Kind};
+use paxosd_survey::{Cluster, Kind, WRITES_WAIT_KIND};
 use serde::Serialize;
 
 use crate::args::{WhyArgs, WhyFormat};
@@ -55,14 +55,15 @@ pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
 }
 
-/// Adds to each finding about a full store, journal or disk which folder and which caller account
-/// for most of it. Only an administrator gets that report, so the findings of other users stay as
-/// they are.
+/// Adds to each finding about a full store, journal or disk, or about writes that queue up, which
+/// folder and which caller account for most of it. Only an administrator gets that report, so the
+/// findings of other users stay as they are.
 async fn name_heaviest_users(nodes: &Nodes, findings: &mut [Finding]) {
     let store_kinds = [Kind::StoreFull, Kind::StoreFilling].map(Kind::word);
     let disk_kinds = [Kind::JournalsFull, Kind::JournalsFilling, Kind::DiskFull, Kind::DiskFilling]
         .map(Kind::word);
-    for (kinds, sort) in [(&store_kinds[..], Sort::Size), (&disk_kinds[..], Sort::Writes)] {
+    let load_kinds = [&disk_kinds[..], &[WRITES_WAIT_KIND]].concat();
+    for (kinds, sort) in [(&store_kinds[..], Sort::Size), (&load_kinds[..], Sort::Writes)] {
         let is_affected = |finding: &Finding| kinds.contains(&finding.kind.as_str());
         if findings.iter().any(is_affected)
             && let Some(sentences) = describe_heaviest_user(nodes, sort).await

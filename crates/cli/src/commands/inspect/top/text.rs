@@ -8,7 +8,10 @@ use crate::output::{EMPTY_CELL, Tone, count_with_noun, escape_for_display, wrapp
 
 /// The headings of the figures, in the order of [`figures_of`]. Each column is as wide as its
 /// heading, but at least [`FIGURE_WIDTH_MIN`].
-const HEADINGS: [&str; 7] = ["WRITE/s", "READ/s", "IN/s", "OUT/s", "WATCH", "STREAM", "SIZE"];
+const HEADINGS: [&str; 8] =
+    ["WRITE/s", "READ/s", "IN/s", "OUT/s", "WATCH", "STREAM", "SIZE", "HISTORY"];
+/// The table of the callers has only this many of the figures.
+const LOAD_FIGURES: usize = 6;
 const FIGURE_WIDTH_MIN: usize = 5;
 
 /// The figures leave the names at least this many characters. The last figures are left out if
@@ -87,7 +90,7 @@ impl Columns {
     }
 
     pub(super) fn heading(self, title: &str, colour: bool) -> String {
-        let count = if title == "CALLER" { HEADINGS.len() - 1 } else { HEADINGS.len() };
+        let count = if title == "CALLER" { LOAD_FIGURES } else { HEADINGS.len() };
         let headings = HEADINGS.iter().take(count).map(|heading| (*heading).to_owned());
         Tone::Strong.paint(&self.line(title, headings), colour)
     }
@@ -97,8 +100,9 @@ impl Columns {
     }
 
     pub(super) fn prefix_line(self, row: &PrefixRow) -> String {
-        let bytes = short_figure(as_float(row.bytes.unwrap_or(0)), 1024.0);
-        self.line(&prefix_name(row), figures_of(&row.load).into_iter().chain([bytes]))
+        let short_size = |bytes: Option<u64>| short_figure(as_float(bytes.unwrap_or(0)), 1024.0);
+        let sizes = [row.bytes, row.history_bytes].map(short_size);
+        self.line(&prefix_name(row), figures_of(&row.load).into_iter().chain(sizes))
     }
 
     fn line(self, name: &str, figures: impl IntoIterator<Item = String>) -> String {
@@ -133,7 +137,7 @@ fn prefix_name(row: &PrefixRow) -> String {
     }
 }
 
-fn figures_of(load: &Load) -> [String; 6] {
+fn figures_of(load: &Load) -> [String; LOAD_FIGURES] {
     [
         short_figure(load.writes_per_s, 1000.0),
         short_figure(load.reads_per_s, 1000.0),
@@ -194,6 +198,6 @@ mod tests {
             assert!(text.lines().all(|line| line.chars().count() <= width), "{text}");
             assert!(!text.contains('\x1b') && text.matches("[2J").count() == 2, "{text}");
         }
-        assert!(report(&top, false, Some(80)).contains("SIZE"));
+        assert!(report(&top, false, Some(80)).contains("SIZE HISTORY"));
     }
 }
