@@ -104,11 +104,23 @@ fn writes_work_without_an_author_until_format_11_is_in_force() {
 
     cluster.start_node("acceptor3");
     cluster.wait_for_format();
-    cluster.poll("a version has its caller", || {
-        put(&cluster, "a");
-        (history(&cluster, "a")[0]["caller"] == ADDRESS).then_some(())
-    });
+    wait_for_callers(&cluster);
     assert!(history(&cluster, "a").ends_with(&old));
+
+    // A limit below the version that is in force does no harm.
+    cluster.config.cluster.format_max = 10;
+    write_config(&cluster.config, &cluster.config_file());
+    cluster.kill9("client1");
+    cluster.start_node("client1");
+    cluster.wait_healthy("client1");
+    wait_for_callers(&cluster);
+}
+
+fn wait_for_callers(cluster: &Cluster) {
+    cluster.poll("a new version has its caller", || {
+        put(cluster, "a");
+        (history(cluster, "a")[0]["caller"] == ADDRESS).then_some(())
+    });
 }
 
 fn put(cluster: &Cluster, key: &str) {

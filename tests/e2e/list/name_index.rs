@@ -140,7 +140,10 @@ fn the_index_of_another_history_is_not_used() {
 #[test]
 #[ignore = "needs the last two releases: tests/support/released.sh"]
 fn a_list_of_the_last_release_is_indexed_in_the_background() {
-    let mut cluster = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+    let mut cluster = Cluster::prepare(|config| {
+        config.nodes.retain(|it| it.name.ends_with('1'));
+        config.cluster.format_max = 10;
+    });
     cluster.programs.insert("learner1".to_owned(), released::program(released::SIXTH));
     cluster.start_all();
     cluster.wait_for_format();

@@ -65,6 +65,8 @@ static ACQUIRED_LOCKS: Mutex<BTreeMap<u128, Revision>> = Mutex::new(BTreeMap::ne
 struct LockWaiter {
     /// The context of the waiting call, through which the key is deleted on drop.
     etcd: EtcdCall,
+    /// Who has made the call. The waiter can be dropped outside the task that serves the call.
+    origin: Option<Origin>,
     /// The key that represents this caller in the lock's queue.
     key: Bytes,
     /// The lease to which `key` is attached.
@@ -112,7 +114,7 @@ impl Drop for LockWaiter {
             Change::Txn(Txn { compares: vec![is_unchanged], then, or_else: Vec::new() })
         };
         let leaving =
-            Origin::within(Origin::current(), self.etcd.clone().retry_until_applied(change));
+            Origin::within(self.origin.take(), self.etcd.clone().retry_until_applied(change));
         self.etcd.service.shared.tracker.spawn(leaving);
     }
 }
@@ -328,6 +330,7 @@ impl EtcdCall {
         let deletes_key_on_drop = created > changed.before || !was_first_in_queue;
         let waiter = LockWaiter {
             etcd: self,
+            origin: Origin::current(),
             key,
             lease,
             owns_lease,

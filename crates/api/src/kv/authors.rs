@@ -3,10 +3,10 @@
 //! Whoever may read a key sees the name of its writer. The address of a caller without a name is
 //! shown only to administrators.
 
-use hyper::Uri;
+use hyper::{Request, Uri};
 use paxosd_core::kv::{Author, Writer};
-use paxosd_http::access::Admission;
-use paxosd_http::{Problem, Query};
+use paxosd_http::access::{Admission, GUARDS_ADDRESSES};
+use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::clock::rfc3339;
 use serde_json::Value;
 
@@ -21,10 +21,12 @@ pub(super) struct AuthorView {
 }
 
 impl AuthorView {
-    /// Returns the view of `caller` for a read with `query`.
-    pub(super) fn of(caller: &Admission, query: Query<'_>) -> Result<Self, Problem> {
-        let wants_addresses = query.flag(ADDRESSES_OPTION, true)?;
-        Ok(Self { shows_addresses: caller.may_administer && wants_addresses })
+    /// Returns the view of `caller` for the read `request`.
+    pub(super) fn of<B>(caller: &Admission, request: &Request<B>) -> Result<Self, Problem> {
+        let wants_addresses = Query::of(request.uri()).flag(ADDRESSES_OPTION, true)?;
+        let is_older_node = matches!(caller.caller, Caller::Node)
+            && !request.headers().contains_key(GUARDS_ADDRESSES);
+        Ok(Self { shows_addresses: caller.may_administer && wants_addresses && !is_older_node })
     }
 
     /// Adds the fields `time`, `caller` and `cause` to the JSON object of a `version`, as far as
@@ -53,4 +55,19 @@ pub(super) fn forwarding_path(caller: &Admission, uri: &Uri) -> String {
     }
     // If an option occurs twice, the first value counts. So the caller cannot override this one.
     format!("{}?{ADDRESSES_OPTION}=false&{}", uri.path(), uri.query().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_client_node_gets_no_addresses_whatever_its_caller_asks_for() {
+        let shows_addresses = |request: hyper::http::request::Builder| {
+            let request = request.uri("/keys?addresses=true").body(()).unwrap();
+            AuthorView::of(&Admission::of_node(), &request).unwrap().shows_addresses
+        };
+        assert!(!shows_addresses(Request::builder()));
+        assert!(shows_addresses(Request::builder().header(GUARDS_ADDRESSES, "true")));
+    }
 }

@@ -83,7 +83,9 @@ impl StoreService {
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
             Overview::Usage => self.usage_by_prefix_report(query).await?,
-            Overview::History => self.key_history_report(caller, query).await?,
+            Overview::History => {
+                self.key_history_report(AuthorView::of(caller, &request)?, query).await?
+            }
         };
         Ok(json_response(StatusCode::OK, &body))
     }
@@ -111,9 +113,13 @@ impl StoreService {
         let limit = parse_page_limit(query)?;
         let prefix = query.bytes("prefix").unwrap_or_default();
         let has_only_folders = query.flag("folders", false)?;
+        let is_history = query.flag("history", false)?;
         let store = self.store_copy(query).await?;
         let read = move || {
-            let (total, direct, largest) = if has_only_folders {
+            let (total, direct, largest) = if is_history {
+                let (total, direct, folders) = store.history_shares(&prefix, limit + 1);
+                (total, Some(direct), folders)
+            } else if has_only_folders {
                 let (total, direct, folders) = store.folder_shares(&prefix, limit + 1);
                 (total, Some(direct), folders)
             } else {
@@ -136,6 +142,7 @@ impl StoreService {
             });
             if let Some((fields, direct)) = report.as_object_mut().zip(direct) {
                 fields.insert("direct".to_owned(), share(direct));
+                fields.insert("is_history".to_owned(), is_history.into());
             }
             report
         };
@@ -144,10 +151,9 @@ impl StoreService {
 
     async fn key_history_report(
         &self,
-        caller: &Admission,
+        view: AuthorView,
         query: Query<'_>,
     ) -> Result<Value, Problem> {
-        let view = AuthorView::of(caller, query)?;
         let key = required_key_option(query)?;
         let limit = parse_page_limit(query)?;
         let before = Revision::new(query.parse("before")?.unwrap_or(u64::MAX));

@@ -54,6 +54,11 @@ pub use self::UnlistedPermissions as UnlistedRights;
 #[doc(hidden)]
 pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
+/// The request header with which a client node declares that it tells a learner when to leave the
+/// addresses of callers out of a forwarded read. An older client node does not, so it gets none.
+#[doc(hidden)]
+pub const GUARDS_ADDRESSES: HeaderName = HeaderName::from_static("paxos-guards-addresses");
+
 /// The minimum length of the shared key with which nodes authenticate each other. A shorter key
 /// could be guessed.
 const NODE_KEY_CHARS_MIN: usize = 32;

@@ -123,7 +123,7 @@ impl KvClient {
                     sent = wanted.extras.clone().around(sent);
                 }
                 let if_unsupported = rejection_if_unsupported(&sent);
-                let signature = self.signing.signature_for(&self.shared, &sent);
+                let signature = self.signature_for(&sent);
                 let request = Encoded::new(sent, &signature);
                 let changed = self
                     .submit_and_await_result(
@@ -210,7 +210,7 @@ impl KvClient {
             let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
             match reply.answer.as_ref().map(|result| result.outcome) {
                 Some(Outcome::Keys { .. }) if is_signed => {
-                    self.signing.on_applied();
+                    self.signing.confirm();
                     return Ok(reply);
                 }
                 Some(Outcome::KeysRefused(Refusal::Malformed)) if is_signed => {

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
+use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_core::kv::{Lookup, Store};
 use paxosd_core::paxos::message::{Reading, Subject};
 use paxosd_core::reads::{Attempt, Read, Route};
 use paxosd_core::types::{FormatVersion, LearnerId};
+use paxosd_http::access::GUARDS_ADDRESSES;
 use paxosd_http::{Body, Reply};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -228,7 +230,8 @@ impl LearnerClient {
         duration_max: Duration,
     ) -> AttemptResult<Forwarded, Forwarded> {
         let to = address_of(&self.shared, learner)?;
-        let request = Request::new(Full::default());
+        let mut request = Request::new(Full::default());
+        request.headers_mut().insert(GUARDS_ADDRESSES, HeaderValue::from_static("true"));
         let response = self.shared.http.proxy(&to, path, request, duration_max).await?;
         // Try another learner after these statuses. It may be less busy, be further ahead, or still
         // have the deleted values.

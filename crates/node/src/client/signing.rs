@@ -1,9 +1,10 @@
 //! Decides whether a change of keys carries the signature of its caller (ADR 0079).
 //!
-//! Learners refuse a signed request until format version 11 is in force, and a client node does not
-//! know which version is in force. So the node signs unless it has a reason to expect a refusal,
-//! and repeats a refused request without the signature. A wrong guess costs one more round of
-//! consensus, or leaves one version without its caller.
+//! Learners refuse a signed request until format version 11 is in force, and a client node is not
+//! told which version is in force. So the node signs unless it has a reason to expect a refusal,
+//! and repeats a refused request without the signature. While it does not sign, it asks a learner
+//! for the format version now and then. A wrong guess costs one more round of consensus, or leaves
+//! a few versions without their caller.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use paxosd_core::types::FormatVersion;
 use paxosd_core::types::locks::Mutex;
 use tokio::time::Instant;
 
-use crate::Shared;
+use super::KvClient;
 use crate::activity::CallerId;
 
-/// How long a node sends no signatures after the learners have refused one.
-const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+/// A node that does not sign asks for the format version at most once in this time.
+const FORMAT_QUERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a client node has learned about the learners' support for signatures.
 #[derive(Debug, Default)]
@@ -24,18 +25,38 @@ pub(super) struct Signing(Mutex<Support>);
 
 #[derive(Debug, Clone, Copy, Default)]
 enum Support {
+    /// The node has not sent a signature yet.
     #[default]
     Unknown,
-    RefusedAt(Instant),
-    /// A signed request was applied. The format version never decreases, so this is final.
+    /// The learners have refused a signature, or are expected to.
+    Missing {
+        /// When the node may ask for the format version again.
+        next_query_at: Instant,
+    },
+    /// The format version allows signatures. It never decreases, so this is final.
     Confirmed,
 }
 
 impl Signing {
+    /// Records that the format version allows signatures.
+    pub(super) fn confirm(&self) {
+        *self.0.lock() = Support::Confirmed;
+    }
+
+    /// Records that the learners have refused a signed request as malformed.
+    pub(super) fn on_refused(&self) {
+        let mut support = self.0.lock();
+        if matches!(*support, Support::Unknown) {
+            *support = Support::Missing { next_query_at: Instant::now() };
+        }
+    }
+}
+
+impl KvClient {
     /// Returns the signature for `change` by the caller that this task serves. The result is empty
     /// if the change should have none.
-    pub(super) fn signature_for(&self, shared: &Shared, change: &Request) -> Vec<u8> {
-        if !change.may_change_keys() || !self.expects_support(shared) {
+    pub(super) fn signature_for(&self, change: &Request) -> Vec<u8> {
+        if !change.may_change_keys() || !self.should_sign() {
             return Vec::new();
         }
         match CallerId::current() {
@@ -47,28 +68,31 @@ impl Signing {
         }
     }
 
-    /// Records that the learners have applied a signed request.
-    pub(super) fn on_applied(&self) {
-        *self.0.lock() = Support::Confirmed;
-    }
-
-    /// Records that the learners have refused a signed request as malformed.
-    pub(super) fn on_refused(&self) {
-        let mut support = self.0.lock();
-        if !matches!(*support, Support::Confirmed) {
-            *support = Support::RefusedAt(Instant::now());
+    /// Returns whether the learners are expected to accept a signature. If not, starts a query for
+    /// the format version when one is due.
+    fn should_sign(&self) -> bool {
+        let mut support = self.signing.0.lock();
+        match *support {
+            Support::Confirmed => return true,
+            Support::Unknown if !self.sees_held_format() => return true,
+            Support::Missing { next_query_at } if Instant::now() < next_query_at => return false,
+            Support::Unknown | Support::Missing { .. } => {}
         }
-    }
-
-    fn expects_support(&self, shared: &Shared) -> bool {
-        let support = *self.0.lock();
-        match support {
-            Support::Confirmed => true,
-            Support::RefusedAt(time) if time.elapsed() < PAUSE_AFTER_REFUSAL => false,
-            Support::Unknown | Support::RefusedAt(_) => {
-                let allowed = shared.config().cluster.format_max;
-                allowed >= u64::from(FormatVersion::AUTHORS.get()) && !shared.links.has_old_peers()
+        *support = Support::Missing { next_query_at: Instant::now() + FORMAT_QUERY_INTERVAL };
+        drop(support);
+        let (learners, signing) = (self.learners.clone(), self.signing.clone());
+        self.shared.tracker.spawn(async move {
+            if learners.format_version().await >= Some(FormatVersion::AUTHORS.get()) {
+                signing.confirm();
             }
-        }
+        });
+        false
+    }
+
+    /// Returns whether this node's setting or an older peer would keep the format version from
+    /// rising far enough. The version may have risen earlier all the same.
+    fn sees_held_format(&self) -> bool {
+        let allowed = self.shared.config().cluster.format_max;
+        allowed < u64::from(FormatVersion::AUTHORS.get()) || self.shared.links.has_old_peers()
     }
 }
