@@ -106,8 +106,9 @@ fn each_route_shows_the_name_of_a_value_and_can_leave_named_values_out() {
     let responses = get(&cluster, "client1", "/get-responses?filter=unnamed");
     assert_eq!(responses["responses"][1]["value"], "last");
 
-    let name_in_responses =
-        |cluster: &Cluster| get(cluster, "client1", "/get-responses")["responses"][1]["key"].take();
+    let name_in_responses = |cluster: &Cluster| {
+        get(cluster, "client1", "/get-responses")["responses"][1]["key"].clone()
+    };
     assert_eq!(name_in_responses(&cluster), "guests/1");
     cluster.kill9("client1");
     cluster.start_node("client1");
