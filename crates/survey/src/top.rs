@@ -77,7 +77,7 @@ pub struct PrefixRow {
     pub keys: Option<u64>,
     /// Their size as the quota counts it, if that is known.
     pub bytes: Option<u64>,
-    /// The size of the replaced versions and the deletions that the history keeps, if there are any.
+    /// The size of the replaced versions and the deletions in the history, if there are any.
     pub history_bytes: Option<u64>,
     #[serde(flatten)]
     pub load: Load,

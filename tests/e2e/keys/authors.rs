@@ -17,7 +17,7 @@ const ADDRESS: &str = "127.0.0.1";
 #[test]
 fn authors_are_the_same_everywhere_and_outlast_compaction_crashes_and_a_restore() {
     without_tls("the callers here have no names");
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::ten();
     cluster.wait_for_format();
     let client = cluster.client(1);
     put(&cluster, "a");
@@ -86,7 +86,7 @@ fn the_history_tells_a_revoked_lease_from_an_expired_one() {
 #[test]
 fn writes_work_without_an_author_until_format_11_is_in_force() {
     without_tls("the callers here have no names");
-    let mut cluster = Cluster::start_with(|config| config.cluster.format_max = 10);
+    let mut cluster = Cluster::ten_with(|config| config.cluster.format_max = 10);
     cluster.wait_for_format();
     put(&cluster, "a");
 

@@ -1,7 +1,7 @@
 //! Fetches the sizes of the store and of its folders from a learner.
 //!
-//! A learner visits every version in a folder to find its size. So the result is kept for a while, and
-//! the viewers of one node wait for each other.
+//! A learner visits every version in a folder to find its size. So the result is kept for a while,
+//! and the viewers of one node wait for each other.
 
 use std::time::{Duration, Instant};
 

@@ -185,8 +185,8 @@ fn folder_shares_of<'a>(
     (total, direct, folders)
 }
 
-/// Returns the result of [`Store::shares`] for `entries`, which are sorted by their keys. Lists only
-/// the keys and folders for which `is_listed` is true.
+/// Returns the result of [`Store::shares`] for `entries`, which are sorted by their keys. Lists
+/// only the keys and folders for which `is_listed` is true.
 fn shares_among<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     prefix: &'a [u8],

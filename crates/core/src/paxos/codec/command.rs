@@ -23,7 +23,7 @@
 //! | 5 | `RaiseFormat` | the version (4) |
 //! | 6, 9, 12 | `Seal` | the next epoch, in [record](super::record) layout 3, 4 or 5 |
 //! | 7 | `Skip` | the next index (8) |
-//! | 8 | `Keys` | the encoded request to the key-value store, and optionally its caller's signature |
+//! | 8 | `Keys` | the encoded request to the key-value store, and its signature if it has one |
 //! | 10 | `RecordFile` | the first epoch's digest (8), the record's number (8), the listing |
 
 use std::ops::Range;
