@@ -42,7 +42,10 @@ fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version
         });
     }
     // The command that begins the leader's term comes first.
-    assert_eq!(lab.proposals()[1..], [(7, Batch::of(&[command]))]);
+    let proposals = lab.proposals();
+    let stamp_ms = proposals[1].1.stamp_ms();
+    assert!(stamp_ms.is_some(), "a batch that changes keys has the leader's time");
+    assert_eq!(proposals[1..], [(7, Batch::stamped(&[command], stamp_ms))]);
     assert_eq!(returned_to_gateway(&lab.seen), []);
 }
 
