@@ -169,7 +169,10 @@ impl ValuesService {
     fn refusal_error(&self, refusal: Refusal, list: &ListState, position: &Position) -> Problem {
         let detail = match refusal {
             Refusal::Missing(from) => return self.missing_error(list, from),
-            Refusal::Replaced => "a restore has lost values that this reader has passed",
+            Refusal::Replaced => {
+                "a restore has lost values that this reader has passed, or its position comes from \
+                 another cluster"
+            }
             Refusal::Unverifiable => {
                 "after a restore, the list does not have the last value that this cursor has passed"
             }
