@@ -59,7 +59,7 @@ impl AuditedCall {
             let appends = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
             (appends && audits_writes()).then_some("write")
         };
-        let mut origin = audit_origin_of(endpoint, admission.caller.clone(), request);
+        let mut origin = audit_origin_of(endpoint, admission.recorded_caller(), request);
         let may_be_refused = admission.scope.is_limited()
             || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
         // The handler records the keys or the user that it acts on in `origin.object`. Allocate

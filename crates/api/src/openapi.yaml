@@ -411,6 +411,10 @@ paths:
           in: query
           description: List only folders, and sum up the other keys in `direct`.
           schema: {type: boolean, default: false}
+        - name: writer
+          in: query
+          description: Also report the caller that has written most of these bytes.
+          schema: {type: boolean, default: false}
         - name: history
           in: query
           description: Like `folders`, but count the replaced versions and the deletions in the history.
@@ -435,6 +439,11 @@ paths:
                   largest: {type: array, items: {$ref: "#/components/schemas/Share"}}
                   direct: {$ref: "#/components/schemas/Share"}
                   is_history: {type: boolean}
+                  writer:
+                    type: object
+                    properties:
+                      caller: {$ref: "#/components/schemas/VersionCaller"}
+                      bytes: {$ref: "#/components/schemas/Count"}
         default: {$ref: "#/components/responses/Problem"}
   /store/history:
     get:

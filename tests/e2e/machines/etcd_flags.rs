@@ -228,4 +228,11 @@ fn each_port_takes_only_its_own_certificates_and_nobody_is_a_node_among_callers(
         );
         assert_eq!(shell(&site, &curl), status, "{url} {shown}");
     }
+
+    // Authentication is not enabled, but the certificate names the caller.
+    let curl = format!(
+        "curl -sk --noproxy '*' --cert peer.crt --key peer.key https://127.0.0.1:{port}/keys/a"
+    );
+    let version = shell(&site, &format!("{curl} -X PUT -d 1 -o answer && {curl}"));
+    assert!(version.contains(r#""caller":"peer""#), "{version}");
 }

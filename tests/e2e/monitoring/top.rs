@@ -98,6 +98,27 @@ fn folders_have_their_sizes_and_names_stay_text() {
 }
 
 #[test]
+fn a_transaction_counts_with_the_branch_that_has_run() {
+    let cluster = start();
+    let put = |key| json!([{ "put": { "key": key, "value": "" } }]);
+    let fails = json!([{ "key": "compared/a", "exists": true }]);
+    let top = cluster.poll("top shows the calls", || {
+        for txn in [
+            json!({ "if": fails, "then": put("never/a"), "else": put("written/a") }),
+            json!({ "if": fails }),
+        ] {
+            assert_eq!(cluster.client(1).post("/txn", &txn).unwrap().json["succeeded"], false);
+        }
+        assert_eq!(cluster.client(1).get("/store/history?key=history/a").unwrap().status, 200);
+        Some(report(&cluster, "top -o json")).filter(|top| names(top).len() >= 3)
+    });
+
+    let mut names = names(&top);
+    names.sort_unstable();
+    assert_eq!(names, ["compared/", "history/", "written/"]);
+}
+
+#[test]
 fn a_folder_whose_keys_are_deleted_still_has_its_history() {
     let cluster = start();
     for line in ["put jobs/1 first", "put jobs/1 second", "delete jobs/1", "put config/a 1"] {
@@ -147,11 +168,11 @@ fn why_names_the_largest_folder_of_a_nearly_full_store_and_its_writer() {
     }
 
     let why = cluster.poll("why names the writer", || {
-        put("/keys/logs/last", 1);
         let output = command(&cluster, "why -o json").output().unwrap();
-        Some(String::from_utf8(output.stdout).unwrap()).filter(|why| why.contains("busiest writer"))
+        Some(String::from_utf8(output.stdout).unwrap()).filter(|why| why.contains("has written"))
     });
     assert!(why.contains("The largest folder is `logs/`"), "{why}");
+    assert!(why.contains("has written 1369 KiB of it"), "{why}");
 }
 
 #[test]

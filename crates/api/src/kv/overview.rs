@@ -78,14 +78,13 @@ impl StoreService {
     ) -> HttpResult {
         overview.check_permission(&caller.scope, request.uri())?;
         let query = Query::of(request.uri());
+        let view = AuthorView::of(caller, &request)?;
         let body = match overview {
             Overview::Size => self.store_size_report(query).await?,
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
-            Overview::Usage => self.usage_by_prefix_report(query).await?,
-            Overview::History => {
-                self.key_history_report(AuthorView::of(caller, &request)?, query).await?
-            }
+            Overview::Usage => self.usage_by_prefix_report(view, query).await?,
+            Overview::History => self.key_history_report(view, query).await?,
         };
         Ok(json_response(StatusCode::OK, &body))
     }
@@ -109,10 +108,15 @@ impl StoreService {
         }))
     }
 
-    async fn usage_by_prefix_report(&self, query: Query<'_>) -> Result<Value, Problem> {
+    async fn usage_by_prefix_report(
+        &self,
+        view: AuthorView,
+        query: Query<'_>,
+    ) -> Result<Value, Problem> {
         let limit = parse_page_limit(query)?;
         let prefix = query.bytes("prefix").unwrap_or_default();
         let has_only_folders = query.flag("folders", false)?;
+        let wants_writer = query.flag("writer", false)?;
         let is_history = query.flag("history", false)?;
         let store = self.store_copy(query).await?;
         let read = move || {
@@ -143,6 +147,12 @@ impl StoreService {
             if let Some((fields, direct)) = report.as_object_mut().zip(direct) {
                 fields.insert("direct".to_owned(), share(direct));
                 fields.insert("is_history".to_owned(), is_history.into());
+            }
+            if wants_writer
+                && let Some(fields) = report.as_object_mut()
+                && let Some((author, bytes)) = store.largest_writer(&prefix)
+            {
+                fields.insert("writer".to_owned(), view.add(json!({ "bytes": bytes }), &author));
             }
             report
         };

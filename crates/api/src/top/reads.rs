@@ -12,7 +12,7 @@ use paxosd_node::Shared;
 use paxosd_node::activity::{Meter, Phase};
 use paxosd_node::audit::Origin;
 
-use crate::kv::key_in_path;
+use crate::kv::{Overview, key_in_path};
 use crate::routes::Endpoint;
 
 /// Begins to measure the call of `origin`, if it is a read that this node forwards.
@@ -32,7 +32,9 @@ pub(crate) fn begin_forwarded_read<'a>(
     let keys = if reads_keys {
         let key = key_in_path(uri);
         Some(if key.is_empty() { selected_keys() } else { KeyRange::One(key) })
-    } else if endpoint == Endpoint::Events && shared.me.role == Role::Client {
+    } else if endpoint == Endpoint::Events && shared.me.role == Role::Client
+        || matches!(endpoint, Endpoint::ReadOverview(overview) if overview != Overview::Size)
+    {
         Some(selected_keys())
     } else if matches!(endpoint, Endpoint::Read | Endpoint::ForwardWatch) {
         None

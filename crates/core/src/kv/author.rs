@@ -4,6 +4,7 @@
 //! timestamp on the batch. The client node that has checked the caller names it in a *signature*,
 //! which follows the encoded request. Authors exist from format version 11 on.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use imbl::OrdSet;
@@ -183,6 +184,19 @@ impl Store {
             return Author::new(0, &[KIND_IMPORT]);
         }
         entry.author().clone()
+    }
+
+    /// Returns the writer whose current keys with `prefix` take the most space, and that space in
+    /// bytes. Keys with an unknown writer count as those of [`Writer::Unknown`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn largest_writer(&self, prefix: &[u8]) -> Option<(Author, usize)> {
+        let mut bytes_by_signature = BTreeMap::<&[u8], usize>::new();
+        for entry in self.versions.newest_with_prefix(prefix) {
+            *bytes_by_signature.entry(entry.author().signature()).or_default() += entry.bytes();
+        }
+        let (signature, bytes) = bytes_by_signature.into_iter().max_by_key(|(_, bytes)| *bytes)?;
+        Some((Author::new(0, signature), bytes))
     }
 
     /// The last revision that was imported from etcd, or zero if there was no import.

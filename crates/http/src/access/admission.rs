@@ -89,6 +89,20 @@ impl Admission {
         Identity::Node.admission(Needs::Node, Credentials::default())
     }
 
+    /// Returns the caller under which the call is recorded. While no permissions are checked, a
+    /// caller is still known by the name in a certificate that the callers' port has verified.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_caller(&self) -> Caller {
+        if let (Caller::Anybody, Some(certificate)) = (&self.caller, &self.credentials.certificate)
+            && self.credentials.is_at_callers_port()
+            && !certificate.common_name().is_empty()
+        {
+            return Caller::Named(certificate.common_name().clone());
+        }
+        self.caller.clone()
+    }
+
     /// Returns whether this admission can never be revoked, because the call needs no
     /// authentication.
     #[must_use]

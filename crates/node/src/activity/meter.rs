@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use paxosd_core::kv::{
-    Entry, Extras, KeyRange, Lookup, LookupContent, Op, OpResult, RangeResult, Request, Txn,
+    Entry, Extras, KeyRange, Lookup, LookupContent, Named, Op, OpResult, RangeResult, Request, Txn,
     TxnResult,
 };
 use tracing::warn;
 
 use super::open::Open;
-use super::subject::{CallerId, LEASES, LIST, folder_of_key, folder_of_range, folder_of_value};
+use super::subject::{CallerId, LEASES, LIST, folder_of_range};
 use super::table::Counts;
+use super::tally::{one_write, tally};
 use crate::Shared;
 use crate::audit::{Origin, range_of};
 
@@ -46,10 +47,21 @@ struct Call {
     subject: Subject,
     /// What is counted in the folder of `subject` when the call ends: a read, and its result.
     pending: Counts,
+    /// The branches of a transaction with conditions. One of them is counted when the call ends.
+    branches: Option<Box<Branches>>,
     /// The current phase, and when it has begun. `None` if the call is not timed.
     phase: Option<(Phase, Instant)>,
     /// The time that the call has spent in each phase, in the order of [`Phase`].
     times: [Duration; 4],
+}
+
+/// What each branch of a transaction does, by folder.
+#[derive(Debug)]
+struct Branches {
+    then: Vec<(String, Counts)>,
+    or_else: Vec<(String, Counts)>,
+    /// Whether the conditions have held. That is assumed if the call ends without a result.
+    succeeded: bool,
 }
 
 /// What a call is about.
@@ -76,6 +88,7 @@ impl<'a> Meter<'a> {
             caller: CallerId::of(origin),
             subject: Subject::Area(""),
             pending: Counts::default(),
+            branches: None,
             phase: Some((phase, Instant::now())),
             times: [Duration::ZERO; 4],
         });
@@ -120,33 +133,28 @@ impl<'a> Meter<'a> {
     /// Counts the appends of `values`, which are in their stored form.
     pub fn count_appends(&mut self, values: &[Bytes]) {
         let Some(call) = self.call.as_mut().filter(|_| !values.is_empty()) else { return };
-        if let Subject::Area(area) = &mut call.subject {
-            *area = LIST;
-        }
-        let mut tally = Tally::new(self.shared, &call.caller);
-        for value in values {
-            tally.add(folder_of_value(value), one_write(value.len()));
-        }
+        call.subject = Subject::of_values(values);
+        let activity = &self.shared.activity;
+        tally(&[], values, |folder, counts| activity.count(&call.caller, folder, counts));
     }
 
     /// Counts the operations of `change`, if it concerns keys or leases.
     pub(crate) fn count_change(&mut self, change: &Request, extras: Option<&Extras>) {
         if let Some(txn) = change.txn() {
-            self.count_txn(txn);
+            self.count_txn(txn, extras);
         } else if let Some(call) = &mut self.call
             && matches!(change, Request::Grant(_) | Request::Renew(_) | Request::Revoke(_))
         {
             call.subject = Subject::Area(LEASES);
             call.pending = one_write(0);
         }
-        self.count_appends(extras.map_or(&[], |extras| &extras.then));
     }
 
     /// Counts the reads of `lookup`, if it concerns keys or leases.
     pub(crate) fn count_lookup(&mut self, lookup: &Lookup) {
         match lookup {
             Lookup::Range(range) => self.count_read(Some(&range.keys)),
-            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => self.count_txn(txn),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => self.count_txn(txn, None),
             Lookup::Lease(_) | Lookup::Leases => self.count_read_of(Subject::Area(LEASES)),
             Lookup::Size | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {}
         }
@@ -161,12 +169,19 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// Records the size of the ranges that a transaction has read.
+    /// Records which branch of a transaction has run, and the size of the ranges that it has read.
     pub(crate) fn on_txn_result(&mut self, result: &TxnResult) {
+        if let Some(branches) = self.call.as_mut().and_then(|call| call.branches.as_mut()) {
+            branches.succeeded = result.succeeded;
+        }
+        self.on_ranges_read(result);
+    }
+
+    fn on_ranges_read(&mut self, result: &TxnResult) {
         for answer in &result.answers {
             match answer {
                 OpResult::Range(range) => self.on_range_read(range),
-                OpResult::Txn(inner) => self.on_txn_result(inner),
+                OpResult::Txn(inner) => self.on_ranges_read(inner),
                 OpResult::Put(_) | OpResult::Delete(_) => {}
             }
         }
@@ -179,12 +194,26 @@ impl<'a> Meter<'a> {
         self.on_read_bytes(bytes.try_into().unwrap_or_default());
     }
 
-    /// Counts the operations of the branch `then`, whatever the outcome of `txn` will be.
-    fn count_txn(&mut self, txn: &Txn) {
-        if let Some(call) = &mut self.call {
-            call.subject = Subject::of_txn(txn);
-            Tally::new(self.shared, &call.caller).add_operations(&txn.then);
+    /// Counts the operations of `txn` at once if it has no conditions, and otherwise when the call
+    /// ends.
+    fn count_txn(&mut self, txn: &Txn, extras: Option<&Extras>) {
+        let Some(call) = &mut self.call else { return };
+        let values = |succeeded| extras.map_or(&[][..], |extras| extras.values(succeeded));
+        call.subject = Subject::of_txn(txn).unwrap_or_else(|| Subject::of_values(values(true)));
+        if txn.compares.is_empty() && extras.is_none_or(|extras| extras.last_index.is_none()) {
+            let activity = &self.shared.activity;
+            let count = |folder: &str, counts| activity.count(&call.caller, folder, counts);
+            return tally(&txn.then, values(true), count);
         }
+        let branch = |operations, succeeded| {
+            let mut folders = Vec::new();
+            let keep = |folder: &str, counts| folders.push((folder.to_owned(), counts));
+            tally(operations, values(succeeded), keep);
+            folders
+        };
+        let then = branch(&txn.then, true);
+        let or_else = branch(&txn.or_else, false);
+        call.branches = Some(Box::new(Branches { then, or_else, succeeded: true }));
     }
 
     fn count_read_of(&mut self, subject: Subject) {
@@ -199,6 +228,14 @@ impl Drop for Meter<'_> {
     fn drop(&mut self) {
         let Some(call) = &mut self.call else { return };
         let activity = &self.shared.activity;
+        if let Some(branches) = call.branches.take() {
+            let folders = if branches.succeeded { branches.then } else { branches.or_else };
+            // A transaction that has only compared keys counts as one read.
+            call.pending.reads += u64::from(folders.is_empty());
+            for (folder, counts) in folders {
+                activity.count(&call.caller, &folder, counts);
+            }
+        }
         if call.pending != Counts::default() {
             activity.count(&call.caller, call.subject.folder(), call.pending);
         }
@@ -261,14 +298,21 @@ impl Subject {
         })
     }
 
-    fn of_txn(txn: &Txn) -> Self {
+    /// Returns `None` if `txn` names no key.
+    fn of_txn(txn: &Txn) -> Option<Self> {
         match txn.then.first().or(txn.or_else.first()) {
-            Some(Op::Range(range)) => Self::copy_of(&range.keys),
-            Some(Op::Put(put)) => Self::Keys(KeyRange::One(copy_of_key(&put.key))),
-            Some(Op::Delete(delete)) => Self::copy_of(&delete.keys),
+            Some(Op::Range(range)) => Some(Self::copy_of(&range.keys)),
+            Some(Op::Put(put)) => Some(Self::Keys(KeyRange::One(copy_of_key(&put.key)))),
+            Some(Op::Delete(delete)) => Some(Self::copy_of(&delete.keys)),
             Some(Op::Txn(inner)) => Self::of_txn(inner),
-            None => txn.compares.first().map_or(Self::Area(""), |it| Self::copy_of(&it.keys)),
+            None => txn.compares.first().map(|compare| Self::copy_of(&compare.keys)),
         }
+    }
+
+    /// Returns the name of the first of `values` if it is an event, and otherwise the list.
+    fn of_values(values: &[Bytes]) -> Self {
+        let named = values.first().and_then(|value| Named::split(value));
+        named.map_or(Self::Area(LIST), |(name, _)| Self::Keys(KeyRange::One(copy_of_key(name))))
     }
 
     fn folder(&self) -> &str {
@@ -277,66 +321,6 @@ impl Subject {
             Self::Area(area) => area,
         }
     }
-}
-
-/// Adds up consecutive operations in the same folder, so that they take the lock of the counters
-/// only once. The last sum is counted when this is dropped.
-struct Tally<'a> {
-    shared: &'a Shared,
-    caller: &'a CallerId,
-    folder: &'a str,
-    counts: Counts,
-}
-
-impl<'a> Tally<'a> {
-    fn new(shared: &'a Shared, caller: &'a CallerId) -> Self {
-        Self { shared, caller, folder: "", counts: Counts::default() }
-    }
-
-    fn add_operations(&mut self, operations: &'a [Op]) {
-        for operation in operations {
-            match operation {
-                Op::Range(range) => {
-                    self.add(
-                        folder_of_range(&range.keys),
-                        Counts { reads: 1, ..Counts::default() },
-                    );
-                }
-                Op::Put(put) => {
-                    let bytes = put.key.len() + put.value.as_ref().map_or(0, Bytes::len);
-                    self.add(folder_of_key(&put.key), one_write(bytes));
-                }
-                Op::Delete(delete) => {
-                    self.add(folder_of_range(&delete.keys), one_write(delete.keys.first().len()));
-                }
-                Op::Txn(inner) => self.add_operations(&inner.then),
-            }
-        }
-    }
-
-    fn add(&mut self, folder: &'a str, counts: Counts) {
-        if folder != self.folder {
-            self.flush();
-            self.folder = folder;
-        }
-        self.counts += counts;
-    }
-
-    fn flush(&mut self) {
-        if self.counts != Counts::default() {
-            self.shared.activity.count(self.caller, self.folder, std::mem::take(&mut self.counts));
-        }
-    }
-}
-
-impl Drop for Tally<'_> {
-    fn drop(&mut self) {
-        self.flush();
-    }
-}
-
-fn one_write(bytes: usize) -> Counts {
-    Counts { writes: 1, written_bytes: bytes.try_into().unwrap_or_default(), ..Counts::default() }
 }
 
 fn copy_of_key(key: &[u8]) -> Bytes {

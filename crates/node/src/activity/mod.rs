@@ -2,6 +2,7 @@
 //!
 //! - `meter`: measures one call.
 //! - `subject`: the caller and the folder under which a call is counted.
+//! - `tally`: adds up the operations of a call.
 //! - `table`: the counters, which have a fixed size.
 //! - `open`: the open watches and streams.
 //! - `slow_calls`: logs slow calls at a bounded rate.
@@ -14,6 +15,7 @@ mod open;
 mod slow_calls;
 mod subject;
 mod table;
+mod tally;
 
 use std::mem;
 use std::sync::Arc;

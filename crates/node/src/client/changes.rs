@@ -287,7 +287,9 @@ impl KvClient {
             }
             Some(RequestResult::Done | RequestResult::Txn(_) | RequestResult::Lease(_)) => {}
         }
-        if let Some(RequestResult::Txn(result)) = &answer {
+        if let Some(RequestResult::Txn(result) | RequestResult::WithReceipt(_, Some(result))) =
+            &answer
+        {
             meter.on_txn_result(result);
         }
         if let Some(RequestResult::Lease(_)) = answer {

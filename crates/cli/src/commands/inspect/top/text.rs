@@ -5,6 +5,7 @@ use paxosd_survey::capacity::size;
 use paxosd_survey::top::{CallerRow, Load, PrefixRow, RowKind, StoreSize, Top};
 
 use crate::output::{EMPTY_CELL, Tone, count_with_noun, escape_for_display, wrapped};
+use crate::services::top::quoted;
 
 /// The headings of the figures, in the order of [`figures_of`]. Each column is as wide as its
 /// heading, but at least [`FIGURE_WIDTH_MIN`].
@@ -38,7 +39,6 @@ pub(super) fn report(top: &Top, colour: bool, width: Option<usize>) -> String {
 
 /// Returns the lines above the tables: what the report covers, its total, and what it lacks.
 pub(super) fn summary(top: &Top, width: Option<usize>) -> Vec<String> {
-    let quoted = |name: &str| format!("`{}`", escape_for_display(name.as_bytes()));
     let caller = top.caller.as_deref().map(|name| format!(" of {}", quoted(name)));
     let folder = (!top.prefix.is_empty()).then(|| format!(" in {}", quoted(&top.prefix)));
     let mut sentences = vec![format!(
@@ -50,7 +50,8 @@ pub(super) fn summary(top: &Top, width: Option<usize>) -> Vec<String> {
         count_with_noun(top.nodes.try_into().unwrap_or_default(), "client node"),
         top.seconds,
     )];
-    sentences.extend(top.store.map(describe_store));
+    let no_store = "No learner has responded, so the sizes are missing or old.";
+    sentences.push(top.store.map_or(no_store.to_owned(), describe_store));
     if !top.missing_nodes.is_empty() {
         let names = escape_for_display(top.missing_nodes.join(", ").as_bytes());
         sentences.push(format!("The load of these nodes is missing: {names}."));
