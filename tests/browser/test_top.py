@@ -28,7 +28,7 @@ def load(writes: float, reads: float, watches: int = 0, streams: int = 0) -> Jso
     }
 
 
-SIZE_OF_ORDERS: Json = {"keys": 91200, "bytes": 48e6, "history_bytes": 9e6}
+SIZE_OF_ORDERS: Json = {"keys": 91200, "bytes": 48e6, "history_bytes": 9e6, "event_bytes": 2e9}
 UNKNOWN_SIZE: Json = {"keys": None, "bytes": None}
 
 TOP: Json = {
@@ -65,7 +65,7 @@ TOP: Json = {
 def test_it_polls_sorts_and_narrows_the_load(visit: Visit, serve: Serve, pictures: Path) -> None:
     top = dict(TOP)
     page, queries = open_top(visit, serve, top, width=1100)
-    figures = ["1,130", "2,210", "464 kB", "2.7 MB", "3", "0", "91,200", "48 MB", "9 MB"]
+    figures = ["1,130", "2,210", "464 kB", "2.7 MB", "3", "0", "91,200", "48 MB", "9 MB", "2 GB"]
     expect(page.locator("#prefixes tbody tr").first.locator("td")).to_have_text(figures)
     expect(page.locator("#callers tbody th")).to_have_text(["orders", "apiserver", "Other callers"])
     page.screenshot(path=pictures / "load.png", full_page=True)
@@ -73,7 +73,7 @@ def test_it_polls_sorts_and_narrows_the_load(visit: Visit, serve: Serve, picture
     top["total"] = load(7, 0)
     expect(page.locator("#writes")).to_have_text("7")
     page.get_by_label("Sort by").select_option("size")
-    expect(page.locator("#prefixes .is-ranked")).to_have_text(["Size"])
+    expect(page.locator("#prefixes .is-ranked")).to_have_text(["Size", "History", "Events (est.)"])
     page.get_by_role("link", name="/registry/pods/").click()
     expect(page.locator("#browse")).to_have_attribute("href", "keys.html#prefix=/registry/pods/")
     page.get_by_role("link", name="apiserver").click()

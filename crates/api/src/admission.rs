@@ -141,7 +141,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
         | E::Backup | E::Events => RevocationCheck::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
-        | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad
+        | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad | E::ListSizes
         | E::Etcd(
             Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
         ) => RevocationCheck::LocalCopy,

@@ -355,6 +355,7 @@ paths:
                             keys: {type: [integer, "null"]}
                             bytes: {type: [integer, "null"]}
                             history_bytes: {type: [integer, "null"]}
+                            event_bytes: {description: An estimate., type: [integer, "null"]}
                   store:
                     type: [object, "null"]
                     properties:

@@ -312,6 +312,9 @@ impl Services {
             Endpoint::SaveKeys => Box::pin(async move {
                 expect_role_service(self.store.as_ref()).stream_etcd_snapshot(&request).await
             }),
+            Endpoint::ListSizes => Box::pin(async move {
+                expect_role_service(self.store.as_ref()).list_sizes(Query::of(request.uri())).await
+            }),
             Endpoint::StoreSummary => {
                 Box::pin(expect_role_service(self.store.as_ref()).store_summary())
             }

@@ -79,6 +79,8 @@ pub struct PrefixRow {
     pub bytes: Option<u64>,
     /// The size of the replaced versions and the deletions in the history, if there are any.
     pub history_bytes: Option<u64>,
+    /// The size of the values in the list, estimated from a sample. `None` if the sample has none.
+    pub event_bytes: Option<u64>,
     #[serde(flatten)]
     pub load: Load,
 }
@@ -128,7 +130,7 @@ pub enum Sort {
     Bytes,
     /// Watches and streams together.
     Watches,
-    /// The size of a folder's keys. Callers are sorted by the bytes that they write.
+    /// The size of a folder's keys, history and events. Callers are sorted by the bytes that they write.
     Size,
 }
 
@@ -179,7 +181,7 @@ impl Top {
         self.prefixes.extend(rows.into_values());
         self.prefixes.sort_by(|a, b| {
             let by_load = sort.figure_of(&b.load).total_cmp(&sort.figure_of(&a.load));
-            let by_size = b.bytes.cmp(&a.bytes);
+            let by_size = b.total_bytes().cmp(&a.total_bytes());
             if sort == Sort::Size { by_size.then(by_load) } else { by_load.then(by_size) }
         });
         for row in self.prefixes.drain(limit.min(self.prefixes.len())..) {
@@ -210,12 +212,19 @@ impl PrefixRow {
         })
     }
 
+    /// The size of the keys, their history and the events together.
+    fn total_bytes(&self) -> u64 {
+        let sizes = [self.bytes, self.history_bytes, self.event_bytes];
+        sizes.into_iter().flatten().fold(0, u64::saturating_add)
+    }
+
     fn add(&mut self, other: &Self) {
         let sum =
             |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).reduce(u64::saturating_add);
         self.keys = sum(self.keys, other.keys);
         self.bytes = sum(self.bytes, other.bytes);
         self.history_bytes = sum(self.history_bytes, other.history_bytes);
+        self.event_bytes = sum(self.event_bytes, other.event_bytes);
         self.load += other.load;
     }
 }

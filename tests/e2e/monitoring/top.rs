@@ -126,12 +126,31 @@ fn a_folder_whose_keys_are_deleted_still_has_its_history() {
     }
 
     let top = report(&cluster, "top --sort size -o json");
-    assert_eq!(names(&top), ["config/", "jobs/"]);
+    assert_eq!(names(&top), ["jobs/", "config/"]);
     // Two values and the deletion, each with the key and the overhead of a version.
     let history_bytes = "first".len() + "second".len() + 3 * ("jobs/1".len() + 128);
     let sizes = |row: usize| ["bytes", "history_bytes"].map(|it| top["prefixes"][row][it].clone());
-    assert_eq!(sizes(1), [Value::Null, json!(history_bytes)]);
-    assert_eq!(sizes(0)[1], Value::Null);
+    assert_eq!(sizes(0), [Value::Null, json!(history_bytes)]);
+    assert_eq!(sizes(1)[1], Value::Null);
+}
+
+#[test]
+fn the_events_of_each_folder_have_an_estimated_size() {
+    let cluster = start();
+    let names_in_turn = ["carts/1", "carts/2", "carts/3", "bills/1"].repeat(25);
+    for _ in 0..40 {
+        assert_eq!(cluster.client(1).post("/txn", &appending(&names_in_turn)).unwrap().status, 200);
+    }
+
+    let top = report(&cluster, "top --sort size -o json");
+    assert_eq!(names(&top), ["carts/", "bills/"]);
+    let bytes = |row: usize| top["prefixes"][row]["event_bytes"].as_f64().unwrap();
+    assert!((2.0..4.5).contains(&(bytes(0) / bytes(1))), "{top}");
+    assert!(
+        (10.0..40.0).contains(&(bytes(0) / 3000.0)),
+        "each event has a name and a value: {top}"
+    );
+    assert!(ok(&cluster, "top").contains("EVENTS is estimated"));
 }
 
 #[test]

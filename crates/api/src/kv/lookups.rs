@@ -47,6 +47,13 @@ impl StoreService {
         Ok(json(StatusCode::OK, &summary))
     }
 
+    /// Handles `GET /peer/list-sizes`: returns rows for `GET /top` with the sizes of their events.
+    pub(crate) async fn list_sizes(&self, query: Query<'_>) -> HttpResult {
+        let prefix = query.bytes("prefix").unwrap_or_default();
+        let prefix = str::from_utf8(&prefix).map_err(undecodable_request_error)?;
+        Ok(json(StatusCode::OK, &self.learner.estimate_list_sizes(prefix).await?))
+    }
+
     /// Handles `POST /ranges`: streams a range of any size to a client node.
     pub(crate) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
         // Copy the body to release its permit of the request memory budget, which a long scan must

@@ -23,6 +23,7 @@ const SIZE_COLUMNS = [
     { field: "keys", title: "view_keys", format: count },
     { field: "bytes", title: "top_size", format: size },
     { field: "history_bytes", title: "versions", format: size },
+    { field: "event_bytes", title: "top_events", format: size },
 ];
 
 /** For each order, the fields whose sum ranks the rows. The first order is the default. */
@@ -32,7 +33,7 @@ export const ORDERS = {
     reads: ["reads_per_s"],
     bytes: ["written_bytes_per_s", "read_bytes_per_s"],
     watches: ["watches", "streams"],
-    size: ["bytes"],
+    size: ["bytes", "history_bytes", "event_bytes"],
 };
 
 /** Shows the rows of `top`, a response of `GET /top` with the order `sort`. */

@@ -535,6 +535,7 @@ const TEXTS = {
     top_watches: ["Watches", "Watches"],
     top_streams: ["Streams", "Streams"],
     top_size: ["Size", "Tamanho"],
+    top_events: ["Events (est.)", "Eventos (est.)"],
     top_kind_keys: ["Keys directly in this folder", "Chaves diretamente nesta pasta"],
     top_kind_list: ["Values without a name", "Valores sem nome"],
     top_kind_leases: ["Leases", "Leases"],

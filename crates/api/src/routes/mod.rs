@@ -15,6 +15,9 @@ use super::kv::Overview;
 /// The path at which a client node reports its own load to another one.
 pub(super) const OWN_LOAD_PATH: &str = "/peer/top";
 
+/// The path at which a learner estimates how much of the list each folder takes.
+pub(super) const LIST_SIZES_PATH: &str = "/peer/list-sizes";
+
 /// Identifies the handler of a route. `Services::call` dispatches on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
@@ -90,6 +93,7 @@ pub(super) enum Endpoint {
     /// Streams the keys as an etcd snapshot file.
     SaveKeys,
     StoreSummary,
+    ListSizes,
     /// Streams one watch of keys from a learner to a client node that runs an older version.
     WatchKeys,
     /// Upgrades the connection to a channel for all watches of a client node.
@@ -251,6 +255,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::GET, duplex::PATH, Needs::Node, Endpoint::OpenChannel),
             (Method::POST, "/saved-keys", Needs::Node, Endpoint::SaveKeys),
             (Method::GET, "/peer/store", Needs::Node, Endpoint::StoreSummary),
+            (Method::GET, LIST_SIZES_PATH, Needs::Node, Endpoint::ListSizes),
             (Method::POST, EPOCH_PATH, Needs::Node, Endpoint::TakeEpoch),
             (Method::POST, takeover::PATH, OPEN_TO_ANYONE, Endpoint::Takeover),
         ],
@@ -383,7 +388,7 @@ impl Endpoint {
             Self::Compact => "/compact",
             Self::Overview(_) | Self::ReadOverview(_) | Self::StoreSummary => "/store",
             Self::Caller => "/caller",
-            Self::Top | Self::OwnLoad => "/top",
+            Self::Top | Self::OwnLoad | Self::ListSizes => "/top",
             Self::WatchKeys | Self::KeyEvents => "/watch/keys",
             Self::Leases
             | Self::Lease

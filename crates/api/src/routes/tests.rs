@@ -99,6 +99,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /peer/watches", "node"),
     ("POST /saved-keys", "node"),
     ("GET /peer/store", "node"),
+    ("GET /peer/list-sizes", "node"),
     ("POST /txn", "write prefix"),
     ("POST /events", "write prefix"),
     ("POST /once/events", "write prefix"),

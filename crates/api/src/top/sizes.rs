@@ -11,6 +11,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
+use crate::routes::LIST_SIZES_PATH;
+
 /// How long the sizes within a folder are reused.
 const KEPT_FOR: Duration = Duration::from_secs(15);
 
@@ -96,17 +98,23 @@ impl SizeCache {
             return folder.rows.clone();
         }
         // A failure is kept too, so that viewers do not add to the load of a slow learner.
-        let (keys, history) = tokio::join!(
+        let (keys, history, events) = tokio::join!(
             self.fetch_rows(prefix, Counted::Keys),
-            self.fetch_rows(prefix, Counted::History)
+            self.fetch_rows(prefix, Counted::History),
+            self.fetch_event_rows(prefix)
         );
-        let rows: Vec<_> = keys.into_iter().chain(history).flatten().collect();
+        let rows: Vec<_> = keys.into_iter().chain(history).chain(events).flatten().collect();
         if folders.len() == KEPT_FOLDERS_MAX {
             folders.remove(0);
         }
         let prefix = prefix.to_owned();
         folders.push(FolderSizes { prefix, fetched_at: Instant::now(), rows: rows.clone() });
         rows
+    }
+
+    async fn fetch_event_rows(&self, prefix: &str) -> Option<Vec<PrefixRow>> {
+        let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
+        self.learners.get_json(&format!("{LIST_SIZES_PATH}?prefix={prefix}"), LEARNER_TIMEOUT).await
     }
 
     async fn fetch_rows(&self, prefix: &str, counted: Counted) -> Option<Vec<PrefixRow>> {

@@ -1,5 +1,6 @@
 //! Fetches the report on who uses the store, for `paxosd top` and `paxosd why`.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -7,7 +8,7 @@ use paxosd_client::Client;
 use paxosd_client::internal::Call;
 use paxosd_core::types::Role;
 use paxosd_survey::capacity::size;
-use paxosd_survey::top::{RowKind, Sort, Top};
+use paxosd_survey::top::{ROWS_MAX, RowKind, Sort, Top};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -54,7 +55,12 @@ pub(crate) async fn fetch_top(
 /// which folder gets the most writes now, and from whom. Returns `None` if there is no such folder,
 /// or no report.
 pub(crate) async fn describe_heaviest_user(nodes: &Nodes, sort: Sort) -> Option<String> {
-    let top = fetch_top(nodes, &Selection { sort, ..Selection::default() }, 1).await.ok()?;
+    let mut top =
+        fetch_top(nodes, &Selection { sort, ..Selection::default() }, ROWS_MAX).await.ok()?;
+    if sort == Sort::Size {
+        // Only the current keys can fill the store. The history gives way, and events are on disk.
+        top.prefixes.sort_by_key(|row| Reverse(row.bytes));
+    }
     let folder = top.prefixes.first().filter(|row| row.kind == RowKind::Folder)?;
     let name = quoted(&folder.name);
     let (about_folder, about_writer) = if sort == Sort::Size {

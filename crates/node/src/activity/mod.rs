@@ -28,7 +28,7 @@ pub use self::meter::{Meter, Phase};
 pub use self::open::Open;
 use self::open::{OpenGroups, OpenKind};
 use self::slow_calls::SlowCallLog;
-pub(crate) use self::subject::{CallerId, folder_of_range};
+pub(crate) use self::subject::{CallerId, folder_of_range, folder_of_value};
 use self::subject::{LEASES, LIST};
 use self::table::{Counts, Table};
 use crate::Shared;
@@ -179,13 +179,18 @@ fn add_to_prefixes(top: &mut Top, caller: &CallerId, folder: &str, load: Load, i
         return;
     }
     top.total += load;
-    let row = match folder {
-        LIST => Some(PrefixRow::new(RowKind::List, "")),
-        LEASES => Some(PrefixRow::new(RowKind::Leases, "")),
-        _ => PrefixRow::containing(&top.prefix, folder),
-    };
+    let row = row_of_folder(&top.prefix, folder);
     let row = row.filter(|row| !is_merged || row.kind != RowKind::Keys).unwrap_or_default();
     top.prefixes.push(PrefixRow { load, ..row });
+}
+
+/// Returns the empty row to which `folder` belongs in a report on `prefix`.
+pub(crate) fn row_of_folder(prefix: &str, folder: &str) -> Option<PrefixRow> {
+    match folder {
+        LIST => Some(PrefixRow::new(RowKind::List, "")),
+        LEASES => Some(PrefixRow::new(RowKind::Leases, "")),
+        _ => PrefixRow::containing(prefix, folder),
+    }
 }
 
 #[cfg(test)]

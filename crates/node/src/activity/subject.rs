@@ -87,7 +87,7 @@ pub(crate) fn folder_of_range(keys: &KeyRange) -> &str {
 }
 
 /// Returns the folder of a value in its `stored` form, which has its name if it is an event.
-pub(super) fn folder_of_value(stored: &[u8]) -> &str {
+pub(crate) fn folder_of_value(stored: &[u8]) -> &str {
     Named::split(stored).map_or(LIST, |(name, _)| folder_of_key(name))
 }
 

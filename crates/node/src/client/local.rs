@@ -167,8 +167,8 @@ impl LocalLearner {
     /// Returns the value at `index`, which must be delivered, with an empty text.
     #[doc(hidden)]
     pub async fn details_at(&self, index: Index, timeout: Duration) -> Result<ValueAt, CallError> {
-        let details = self.with_timeout(timeout, self.serving()?.details_at(index)).await?;
-        details.map_err(error_for_missing_values)
+        let stored = self.with_timeout(timeout, self.serving()?.stored_value_at(index)).await?;
+        Ok(ValueAt { value: Bytes::new(), ..stored.map_err(error_for_missing_values)? })
     }
 
     /// Returns an index from `from` on, such that all events between the two are older than

@@ -5,7 +5,7 @@
 //! - [`KvClient`] changes, reads and watches keys.
 //! - [`LearnerClient`] finds a learner that responds. The first two clients read through it.
 //!   `comparisons` measures which learner is the fastest.
-//! - [`LocalLearner`] reads from the learner of this node.
+//! - [`LocalLearner`] reads from the learner of this node. `list_sizes` samples its list.
 //! - `permissions` checks a caller's permissions against the user table, which `users` fetches.
 //! - `signing` names the caller of a change, for the history of the keys.
 //! - `problem` and `etcd_error` render the error for each API.
@@ -18,6 +18,7 @@ pub mod etcd_error;
 mod kv;
 mod learners;
 mod list;
+mod list_sizes;
 mod local;
 mod logins;
 mod messages;

@@ -1,6 +1,5 @@
 //! Passes the log entries from a given list index on to a visitor, from memory or from disk.
 
-use bytes::Bytes;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{Mark, StoredEntry, ValueAt};
 use paxosd_core::types::Index;
@@ -139,9 +138,9 @@ impl LearnerHandle {
         }
     }
 
-    /// Returns the value at `index`, which must be delivered, with an empty text. Returns `None` if
+    /// Returns the value at `index`, which must be delivered, in its stored form. Returns `None` if
     /// the node is stopping.
-    pub(crate) async fn details_at(&self, index: Index) -> Option<Result<ValueAt, Missing>> {
+    pub(crate) async fn stored_value_at(&self, index: Index) -> Option<Result<ValueAt, Missing>> {
         let search = ValueSearch { index, found: None };
         let (search, read) = self.visit_entries(search, index.next()).await?;
         match read {
@@ -157,8 +156,7 @@ impl EntryVisitor for ValueSearch {
     }
 
     fn visit(&mut self, entry: &StoredEntry) -> bool {
-        let value = entry.stored_in(self.index, self.index.next()).pop();
-        self.found = value.map(|value| ValueAt { value: Bytes::new(), ..value });
+        self.found = entry.stored_in(self.index, self.index.next()).pop();
         self.found.is_none()
     }
 }

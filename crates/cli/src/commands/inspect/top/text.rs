@@ -9,15 +9,15 @@ use crate::services::top::quoted;
 
 /// The headings of the figures, in the order of [`figures_of`]. Each column is as wide as its
 /// heading, but at least [`FIGURE_WIDTH_MIN`].
-const HEADINGS: [&str; 8] =
-    ["WRITE/s", "READ/s", "IN/s", "OUT/s", "WATCH", "STREAM", "SIZE", "HISTORY"];
+const HEADINGS: [&str; 9] =
+    ["WRITE/s", "READ/s", "IN/s", "OUT/s", "WATCH", "STREAM", "SIZE", "HISTORY", "EVENTS"];
 /// The table of the callers has only this many of the figures.
 const LOAD_FIGURES: usize = 6;
 const FIGURE_WIDTH_MIN: usize = 5;
 
 /// The figures leave the names at least this many characters. The last figures are left out if
 /// the terminal is too narrow for that.
-const NAME_WIDTH_MIN: usize = 20;
+const NAME_WIDTH_MIN: usize = 17;
 
 /// The widths of the columns, which both tables share.
 #[derive(Debug, Clone, Copy)]
@@ -56,10 +56,17 @@ pub(super) fn summary(top: &Top, width: Option<usize>) -> Vec<String> {
         let names = escape_for_display(top.missing_nodes.join(", ").as_bytes());
         sentences.push(format!("The load of these nodes is missing: {names}."));
     }
+    if has_events(top) {
+        sentences.push("EVENTS is estimated from a sample of the list.".to_owned());
+    }
     if top.is_estimate {
         sentences.push("Estimate: light callers and folders are counted with (others).".to_owned());
     }
     wrapped(&sentences.join("\n"), width).lines().map(str::to_owned).collect()
+}
+
+fn has_events(top: &Top) -> bool {
+    top.prefixes.iter().any(|row| row.event_bytes.is_some())
 }
 
 fn describe_store(store: StoreSize) -> String {
@@ -85,7 +92,9 @@ impl Columns {
         let longest = names.map(|name| name.chars().count()).fold(NAME_WIDTH_MIN, usize::max);
         let width = width.unwrap_or(usize::MAX);
         let fits = |count: &usize| NAME_WIDTH_MIN + figures_width(*count) <= width;
-        let figure_count = (1..=HEADINGS.len()).rfind(fits).unwrap_or(1);
+        // Without events, their column would only take space from the names.
+        let wanted_count = HEADINGS.len() - usize::from(!has_events(top));
+        let figure_count = (1..=wanted_count).rfind(fits).unwrap_or(1);
         let name_width = longest.min(width.saturating_sub(figures_width(figure_count))).max(1);
         Self { name_width, figure_count }
     }
@@ -102,7 +111,7 @@ impl Columns {
 
     pub(super) fn prefix_line(self, row: &PrefixRow) -> String {
         let short_size = |bytes: Option<u64>| short_figure(as_float(bytes.unwrap_or(0)), 1024.0);
-        let sizes = [row.bytes, row.history_bytes].map(short_size);
+        let sizes = [row.bytes, row.history_bytes, row.event_bytes].map(short_size);
         self.line(&prefix_name(row), figures_of(&row.load).into_iter().chain(sizes))
     }
 
