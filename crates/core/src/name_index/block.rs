@@ -54,7 +54,11 @@ impl BlockBuilder {
         let shared = self.previous_name.iter().zip(name).take_while(|(a, b)| a == b).count();
         let (_, rest) = name.split_at(shared);
         for length in [shared, rest.len()] {
-            encode_varint(length.try_into().expect("a name is short"), &mut self.postings);
+            match u8::try_from(length) {
+                // Nearly all lengths take one byte, and the general encoder is not inlined.
+                Ok(byte @ ..0x80) => self.postings.push(byte),
+                _ => encode_varint(length.try_into().expect("a name is short"), &mut self.postings),
+            }
         }
         self.postings.extend_from_slice(rest);
         encode_varint(position, &mut self.postings);
@@ -107,11 +111,25 @@ impl BlockReader {
     }
 }
 
+/// Returns the first 16 bytes of `name` as a number. A lower number belongs to a lower name, so
+/// sorting needs to compare the names themselves only if their numbers are equal.
+pub(super) fn sort_key(name: &[u8]) -> u128 {
+    let mut bytes = [0; 16];
+    for (byte, of_name) in bytes.iter_mut().zip(name) {
+        *byte = *of_name;
+    }
+    u128::from_be_bytes(bytes)
+}
+
 pub(super) fn read_number(input: &mut &[u8]) -> io::Result<u64> {
     decode_varint(input).map_err(|_| damaged())
 }
 
 fn read_length(input: &mut &[u8]) -> io::Result<usize> {
+    if let [byte @ ..0x80, rest @ ..] = *input {
+        *input = rest;
+        return Ok(usize::from(*byte));
+    }
     read_number(input)?.try_into().map_err(|_| damaged())
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::ops::Range;
 
+use super::block::sort_key;
 use super::run::RunWriter;
 use super::{Limits, Run, TimeSpan};
 use crate::types::planted::{Bug, planted};
@@ -46,10 +47,11 @@ impl Recent {
     /// # Errors
     /// When `output` fails.
     pub fn write(&self, history: EpochDigest, output: impl Write) -> io::Result<Run> {
-        let mut postings: Vec<_> = self.postings().collect();
+        let mut postings: Vec<_> =
+            self.postings().map(|(name, index)| (sort_key(name), name, index)).collect();
         postings.sort_unstable();
         let mut writer = RunWriter::new(history, self.range(), self.times.clone(), output);
-        for (name, index) in postings {
+        for (_, name, index) in postings {
             writer.push(name, index)?;
         }
         writer.finish()

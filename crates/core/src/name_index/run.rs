@@ -10,7 +10,7 @@ use std::ops::Range;
 use prost::encoding::encode_varint;
 
 use super::TimeSpan;
-use super::block::{BLOCK_BYTES, BlockBuilder, BlockReader, damaged, read_number};
+use super::block::{BLOCK_BYTES, BlockBuilder, BlockReader, damaged, read_number, sort_key};
 use crate::types::planted::{Bug, planted};
 use crate::types::{EpochDigest, Index};
 
@@ -110,17 +110,21 @@ impl Run {
             range.end = run.range.end;
             let mut postings = Postings::new(run, file);
             if postings.advance()? {
-                sources.push(postings);
+                sources.push((sort_key(postings.name()), postings));
             }
         }
         let times = parts.iter().flat_map(|(run, _)| &run.times).copied().collect();
         let mut writer = RunWriter::new(first.history, range, times, output);
         // Among equal names, `min_by` takes the first source, which has the lowest indices.
-        while let Some((place, source)) =
-            sources.iter_mut().enumerate().min_by(|(_, a), (_, b)| a.name().cmp(b.name()))
+        while let Some((place, (key, source))) =
+            sources.iter_mut().enumerate().min_by(|(_, (a_key, a)), (_, (b_key, b))| {
+                a_key.cmp(b_key).then_with(|| a.name().cmp(b.name()))
+            })
         {
             writer.push(source.name(), source.index())?;
-            if !source.advance()? {
+            if source.advance()? {
+                *key = sort_key(source.name());
+            } else {
                 sources.remove(place);
             }
         }
