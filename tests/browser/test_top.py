@@ -29,6 +29,7 @@ def load(writes: float, reads: float, watches: int = 0, streams: int = 0) -> Jso
 
 
 SIZE_OF_ORDERS: Json = {"keys": 91200, "bytes": 48e6, "history_bytes": 9e6, "event_bytes": 2e9}
+SIZE_OF_PODS: Json = {"keys": 5120, "bytes": 21e6}
 UNKNOWN_SIZE: Json = {"keys": None, "bytes": None}
 
 TOP: Json = {
@@ -46,7 +47,7 @@ TOP: Json = {
     ],
     "prefixes": [
         {"name": "orders/", "kind": "folder", **SIZE_OF_ORDERS, **load(1130, 2210, 3)},
-        {"name": "/registry/pods/", "kind": "folder", "keys": 5120, "bytes": 21e6, **load(96, 970, 212)},
+        {"name": "/registry/pods/", "kind": "folder", **SIZE_OF_PODS, **load(96, 970, 212)},
         {"name": "", "kind": "keys", "keys": 3, "bytes": 420, **load(0, 40)},
         {"name": "", "kind": "leases", **UNKNOWN_SIZE, **load(24, 0)},
         {"name": "", "kind": "list", **UNKNOWN_SIZE, **load(4.5, 0)},
