@@ -60,6 +60,7 @@ impl AuditedCall {
             (appends && audits_writes()).then_some("write")
         };
         let mut origin = audit_origin_of(endpoint, admission.recorded_caller(), request);
+        origin.is_unchecked_name = origin.caller != admission.caller;
         let may_be_refused = admission.scope.is_limited()
             || matches!(endpoint, Endpoint::Etcd(Rpc::UserGet | Rpc::RoleGet));
         // The handler records the keys or the user that it acts on in `origin.object`. Allocate
@@ -146,6 +147,7 @@ pub(super) fn audit_origin_of<B>(
     let address = called_from().map(|address| address.to_canonical());
     Origin {
         caller,
+        is_unchecked_name: false,
         address,
         method: request.method().clone(),
         route: endpoint.label(),

@@ -130,7 +130,8 @@ pub enum Sort {
     Bytes,
     /// Watches and streams together.
     Watches,
-    /// The size of a folder's keys, history and events. Callers are sorted by the bytes that they write.
+    /// The size of a folder's keys, history and events. Callers are sorted by the bytes that they
+    /// write.
     Size,
 }
 

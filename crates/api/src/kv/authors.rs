@@ -21,12 +21,19 @@ pub(super) struct AuthorView {
 }
 
 impl AuthorView {
-    /// Returns the view of `caller` for the read `request`.
-    pub(super) fn of<B>(caller: &Admission, request: &Request<B>) -> Result<Self, Problem> {
-        let wants_addresses = Query::of(request.uri()).flag(ADDRESSES_OPTION, true)?;
+    /// Returns the view of `caller` for a read with `query` at a client node.
+    pub(super) fn at_client_node(caller: &Admission, query: Query<'_>) -> Result<Self, Problem> {
+        let wants_addresses = query.flag(ADDRESSES_OPTION, true)?;
+        Ok(Self { shows_addresses: caller.may_administer && wants_addresses })
+    }
+
+    /// Returns the view of `caller` for the read `request` at a learner, which a client node may
+    /// have forwarded.
+    pub(super) fn at_learner<B>(caller: &Admission, request: &Request<B>) -> Result<Self, Problem> {
+        let Self { shows_addresses } = Self::at_client_node(caller, Query::of(request.uri()))?;
         let is_older_node = matches!(caller.caller, Caller::Node)
             && !request.headers().contains_key(GUARDS_ADDRESSES);
-        Ok(Self { shows_addresses: caller.may_administer && wants_addresses && !is_older_node })
+        Ok(Self { shows_addresses: shows_addresses && !is_older_node })
     }
 
     /// Adds the fields `time`, `caller` and `cause` to the JSON object of a `version`, as far as
@@ -65,7 +72,7 @@ mod tests {
     fn an_older_client_node_gets_no_addresses_whatever_its_caller_asks_for() {
         let shows_addresses = |request: hyper::http::request::Builder| {
             let request = request.uri("/keys?addresses=true").body(()).unwrap();
-            AuthorView::of(&Admission::of_node(), &request).unwrap().shows_addresses
+            AuthorView::at_learner(&Admission::of_node(), &request).unwrap().shows_addresses
         };
         assert!(!shows_addresses(Request::builder()));
         assert!(shows_addresses(Request::builder().header(GUARDS_ADDRESSES, "true")));

@@ -78,7 +78,7 @@ impl StoreService {
     ) -> HttpResult {
         overview.check_permission(&caller.scope, request.uri())?;
         let query = Query::of(request.uri());
-        let view = AuthorView::of(caller, &request)?;
+        let view = AuthorView::at_learner(caller, &request)?;
         let body = match overview {
             Overview::Size => self.store_size_report(query).await?,
             Overview::Leases => self.lease_page(query).await?,

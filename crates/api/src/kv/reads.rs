@@ -44,7 +44,7 @@ impl KvService {
             Box::pin(self.confirm_before_forwarding(caller, uri)).await?;
             return self.forward_to_learner(caller, uri).await;
         };
-        let view = AuthorView::of(caller, request)?;
+        let view = AuthorView::at_client_node(caller, query)?;
         let lookup = Lookup::Range(range).with_pass(permissions.pass());
         // A refusal is repeated over HTTP. There the learner explains the error, and another
         // learner may have a revision that this one lacks.

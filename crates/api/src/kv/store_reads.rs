@@ -39,7 +39,7 @@ impl StoreService {
         let key = key_in_path(request.uri());
         let query = Query::of(request.uri());
         let is_raw = query.flag("raw", false)?;
-        let view = AuthorView::of(caller, request)?;
+        let view = AuthorView::at_learner(caller, request)?;
         let store = self.store_copy(query).await?;
         let found = store.range(&single_key_range(key.clone(), query)?).map_err(refused)?;
         if is_raw {
@@ -60,7 +60,7 @@ impl StoreService {
         let after = option("after");
         check_scope(&caller.scope, |scope| scope.check_read(&KeyRange::prefix(prefix.clone())))?;
         let at = query.parse("revision")?.map(Revision::new);
-        let view = AuthorView::of(caller, request)?;
+        let view = AuthorView::at_learner(caller, request)?;
         let store = self.store_copy(query).await?;
         let read = move || {
             let to_json =

@@ -79,9 +79,16 @@ function onChange(key, { changes: [change] }) {
         gathering = 0;
         show();
     }, GATHER_MS);
-    awaitingAuthors ||= setTimeout(() => {
+    loadAuthorsSoon();
+}
+
+/** Reads the missing authors after a pause. Only one such read is in progress at a time. */
+function loadAuthorsSoon() {
+    awaitingAuthors ||= setTimeout(async () => {
+        await open?.versions?.loadAuthors();
         awaitingAuthors = 0;
-        open?.versions?.loadAuthors().then(show);
+        show();
+        if (open?.versions?.lacksAuthors()) loadAuthorsSoon();
     }, AUTHORS_MS);
 }
 

@@ -44,19 +44,25 @@ export class Versions {
 
     /** Adds a change that arrived from the watch. */
     add(change) {
-        this.#list.unshift(Object.assign(change, { at: Date.now() }));
+        this.#list.unshift(Object.assign(change, { at: Date.now(), lacksAuthor: true }));
         if (this.#list.length <= this.#countMax) return;
         this.#list.pop();
         this.#from = this.#list.at(-1).revision;
         this.#hasMore = true;
     }
 
-    /** Reads the times and callers of the newest versions, because a watch does not carry them. */
+    /** Whether the list has versions from the watch, whose authors have not been requested yet. */
+    lacksAuthors() {
+        return this.#list.some((version) => version.lacksAuthor);
+    }
+
+    /** Reads the times and callers of the newest such versions, which a watch does not carry. */
     async loadAuthors() {
-        const [newest] = this.#list;
-        if (!newest) return;
+        const wanted = this.#list.filter((version) => version.lacksAuthor).slice(0, PAGE_VERSIONS);
+        if (wanted.length === 0) return;
+        for (const version of wanted) version.lacksAuthor = false;
         // Without a response, the list keeps the times at which the changes arrived.
-        const read = readHistory(this.#name, newest.revision + 1, PAGE_VERSIONS);
+        const read = readHistory(this.#name, wanted[0].revision + 1, wanted.length);
         const page = await read.catch(() => ({ versions: [] }));
         for (const { revision, time, caller, cause } of page.versions) {
             const listed = this.#list.find((version) => version.revision === revision);

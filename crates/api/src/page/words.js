@@ -666,7 +666,8 @@ function unit(number, name, digits) {
 export function clock(ms) {
     const date = new Date(ms);
     const isToday = date.toDateString() === new Date().toDateString();
-    const day = isToday ? {} : { day: "numeric", month: "short" };
+    const year = date.getFullYear() === new Date().getFullYear() ? {} : { year: "numeric" };
+    const day = isToday ? {} : { day: "numeric", month: "short", ...year };
     const time = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
     return new Intl.DateTimeFormat(tag(), { ...day, ...time }).format(date);
 }

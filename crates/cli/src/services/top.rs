@@ -59,6 +59,7 @@ pub(crate) async fn describe_heaviest_user(nodes: &Nodes, sort: Sort) -> Option<
         fetch_top(nodes, &Selection { sort, ..Selection::default() }, ROWS_MAX).await.ok()?;
     if sort == Sort::Size {
         // Only the current keys can fill the store. The history gives way, and events are on disk.
+        top.prefixes.retain(|row| row.kind != RowKind::Other);
         top.prefixes.sort_by_key(|row| Reverse(row.bytes));
     }
     let folder = top.prefixes.first().filter(|row| row.kind == RowKind::Folder)?;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use hyper::Method;
 use paxosd_core::types::locks::Mutex;
-use paxosd_http::Caller;
+use paxosd_http::{Caller, QuotaOwner};
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
 
@@ -35,6 +35,8 @@ tokio::task_local! {
 #[derive(Debug, Clone)]
 pub struct Origin {
     pub caller: Caller,
+    /// Whether the name of `caller` comes from a certificate that no permission check has used.
+    pub is_unchecked_name: bool,
     pub address: Option<IpAddr>,
     pub method: Method,
     pub route: &'static str,
@@ -48,6 +50,13 @@ impl Origin {
     /// Returns who has made the API call that this task serves, or `None` outside such a call.
     pub fn current() -> Option<Self> {
         ORIGIN.try_with(Clone::clone).ok()?
+    }
+
+    /// Returns whose share of the node's memory the call uses. Without permission checks, each
+    /// address has its own share, even if several addresses present the same certificate.
+    pub(crate) fn quota_owner(&self) -> QuotaOwner {
+        let caller = if self.is_unchecked_name { &Caller::Anybody } else { &self.caller };
+        QuotaOwner::of(caller, self.address)
     }
 
     /// Runs `call` on behalf of `origin`.
@@ -137,4 +146,25 @@ pub(super) fn log_permissions_changed(name: &str, how: &str) {
         target: AUDIT_LOG_TARGET,
         caller, action = "change_rights", outcome = "done", detail, "audit"
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_share_a_quota_only_if_their_name_was_checked() {
+        let share_a_quota = |is_unchecked_name| {
+            let [first, second] = [1, 2].map(|host| Origin {
+                caller: Caller::Named("apiserver".into()),
+                is_unchecked_name,
+                address: Some([10, 0, 0, host].into()),
+                method: Method::POST,
+                route: "/v3/watch",
+                object: None,
+            });
+            first.quota_owner() == second.quota_owner()
+        };
+        assert_eq!([false, true].map(share_a_quota), [true, false]);
+    }
 }

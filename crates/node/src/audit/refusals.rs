@@ -82,6 +82,7 @@ mod tests {
             let caller = Caller::Anybody;
             let address = Some([127, 0, 0, *host].into());
             refusals.count_and_should_log(&Origin {
+                is_unchecked_name: false,
                 object: None,
                 caller,
                 address,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use paxosd_core::resume::ListState;
 use paxosd_core::types::Index;
-use paxosd_survey::top::PrefixRow;
+use paxosd_survey::top::{PrefixRow, RowKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::{CallError, LocalLearner};
@@ -16,6 +16,13 @@ use crate::activity::{folder_of_value, row_of_folder};
 
 /// The maximum number of values in a sample.
 const SAMPLE_VALUES_MAX: u64 = 1000;
+
+/// A sample that ends early is used only if it has this many values.
+const SAMPLE_VALUES_MIN: u64 = 100;
+
+/// A folder gets a row of its own only if the sample has this many of its values. Among a million
+/// small folders, a single hit would overstate a folder a thousand times.
+const ROW_VALUES_MIN: u64 = 8;
 
 /// A learner with a slow disk, or with large values, ends the sample after this time.
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -36,24 +43,61 @@ impl LocalLearner {
         let learner = self.serving()?;
         let total = values_through(&list, list.end.previous());
         let deadline = Instant::now() + SAMPLE_TIME_MAX;
-        let mut bytes_by_folder = BTreeMap::<String, u64>::new();
-        let mut sampled = 0;
+        let mut sample = Sample::default();
         for position in sample_positions(total) {
             let read = timeout_at(deadline, learner.stored_value_at(index_at(&list, position)));
             let Ok(value) = read.await else { break };
             // Retention may have deleted the value meanwhile.
-            let Some(Ok(value)) = value else { continue };
-            let folder = folder_of_value(&value.value).to_owned();
-            let bytes = u64::try_from(value.value.len()).unwrap_or_default();
-            *bytes_by_folder.entry(folder).or_default() += bytes;
-            sampled += 1;
+            if let Some(Ok(value)) = value {
+                sample.add(prefix, &value.value);
+            }
         }
-        let row = |(folder, bytes): (String, u64)| {
-            let event_bytes = Some(bytes.saturating_mul(total) / sampled);
-            Some(PrefixRow { event_bytes, ..row_of_folder(prefix, &folder)? })
+        Ok(sample.into_rows(total))
+    }
+}
+
+/// The values that were read, by the row of the report to which they belong.
+#[derive(Debug, Default)]
+struct Sample {
+    /// How many values were read, including those outside the report's folder.
+    values: u64,
+    rows: BTreeMap<(RowKind, String), Hits>,
+}
+
+/// The sampled values of one row.
+#[derive(Debug, Default)]
+struct Hits {
+    values: u64,
+    bytes: u64,
+}
+
+impl Sample {
+    /// Adds a value in its `stored` form to the sample for a report on `prefix`.
+    fn add(&mut self, prefix: &str, stored: &[u8]) {
+        self.values += 1;
+        let folder = folder_of_value(stored);
+        if folder.starts_with(prefix)
+            && let Some(row) = row_of_folder(prefix, folder)
+        {
+            let hits = self.rows.entry((row.kind, row.name)).or_default();
+            hits.values += 1;
+            hits.bytes += u64::try_from(stored.len()).unwrap_or_default();
+        }
+    }
+
+    /// Scales the sample up to a list of `total` values. A sample that is too small gives no rows.
+    fn into_rows(self, total: u64) -> Vec<PrefixRow> {
+        let is_whole = self.values == total;
+        // A short list is read in order, so a part of it would say nothing about the rest.
+        if !is_whole && (total <= SAMPLE_VALUES_MAX || self.values < SAMPLE_VALUES_MIN) {
+            return Vec::new();
+        }
+        let row = |((kind, name), hits): ((RowKind, String), Hits)| {
+            let is_reliable = is_whole || hits.values >= ROW_VALUES_MIN;
+            let row = if is_reliable { PrefixRow::new(kind, &name) } else { PrefixRow::default() };
+            PrefixRow { event_bytes: Some(hits.bytes.saturating_mul(total) / self.values), ..row }
         };
-        let rows = bytes_by_folder.into_iter().filter(|(folder, _)| folder.starts_with(prefix));
-        Ok(rows.filter_map(row).collect())
+        self.rows.into_iter().map(row).collect()
     }
 }
 
@@ -90,6 +134,7 @@ fn index_at(list: &ListState, position: u64) -> Index {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::Named;
     use paxosd_core::paxos::state_machine::{Gap, Gaps};
     use paxosd_core::types::EpochDigest;
 
@@ -103,6 +148,22 @@ mod tests {
             assert!(hits.abs_diff(SAMPLE_VALUES_MAX / period) <= 20, "{period}: {hits}");
         }
         assert_eq!(sample_positions(3).collect::<Vec<_>>(), [0, 1, 2]);
+    }
+
+    #[test]
+    fn rare_folders_get_no_row_and_a_small_sample_gives_no_estimate() {
+        let rows = |sampled: u64, total| {
+            let mut sample = Sample::default();
+            for number in 0..sampled {
+                let name = format!("carts/{}/", if number % 2 == 0 { 0 } else { number });
+                sample.add("carts/", &Named::join(name.as_bytes(), b"1").unwrap());
+            }
+            let rows = sample.into_rows(total).into_iter();
+            rows.filter(|row| row.kind != RowKind::Other).map(|row| row.name).collect::<Vec<_>>()
+        };
+        assert_eq!(rows(1000, 10_000_000), ["carts/0/"]);
+        assert_eq!(rows(2, 2), ["carts/0/", "carts/1/"]);
+        assert_eq!([rows(99, 10_000_000).len(), rows(500, 900).len()], [0, 0]);
     }
 
     #[test]

@@ -142,8 +142,8 @@ impl KvClient {
     /// When the caller's share of the memory is used up.
     #[doc(hidden)]
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
-        let quota_owner = Origin::current()
-            .map_or(QuotaOwner::Nodes, |origin| QuotaOwner::of(&origin.caller, origin.address));
+        let quota_owner =
+            Origin::current().map_or(QuotaOwner::Nodes, |origin| origin.quota_owner());
         let permit = take_watch_memory(&quota_owner, STREAM_OVERHEAD_BYTES)?;
         let id = StreamId(self.feed.0.last_stream_id.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
