@@ -33,6 +33,8 @@ pub struct Life {
     peer_epoch_listing_this_machine: Option<EpochId>,
     /// Whether the known epoch has removed the machine.
     is_removed: bool,
+    /// Whether the machine has started without data, and with a configuration in which it is alone.
+    began_alone: bool,
     second_cluster_check: SecondClusterCheck,
     listed_peers_check: ListedPeersCheck,
 }
@@ -152,6 +154,7 @@ impl Life {
     pub fn at_start(check: SecondClusterCheck, asks_listed_peers: bool) -> Self {
         let is_forgotten = check == SecondClusterCheck::Failed && planted(Bug::ForgetSecondCluster);
         Self {
+            began_alone: check == SecondClusterCheck::Listening,
             second_cluster_check: if is_forgotten { SecondClusterCheck::Passed } else { check },
             listed_peers_check: if asks_listed_peers {
                 ListedPeersCheck::NotAsked
@@ -316,11 +319,15 @@ impl Life {
     /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it as a
     /// member. A peer of that cluster can connect before or after the formation, so both events run
     /// this check.
+    ///
+    /// A machine that began alone does not wait for the formation. If the gossip of the old members
+    /// arrives first, it never forms, and its callers would only get timeouts.
     fn refuse_if_second_cluster(&mut self) {
-        let both = self.epoch.as_ref().zip(self.peer_epoch_listing_this_machine);
-        if self.may_be_second_cluster()
-            && both.is_some_and(|(own, theirs)| !own.id().shares_cluster(&theirs))
-        {
+        let Some(theirs) = self.peer_epoch_listing_this_machine else { return };
+        let is_second = self.epoch.as_ref().map_or(self.began_alone, |own| {
+            self.may_be_second_cluster() && !own.id().shares_cluster(&theirs)
+        });
+        if is_second {
             self.second_cluster_check = SecondClusterCheck::Failed;
         }
     }

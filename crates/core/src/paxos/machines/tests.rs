@@ -157,6 +157,21 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
 }
 
 #[test]
+fn an_old_machine_stops_a_machine_that_began_alone_even_before_it_has_formed() {
+    let called = |check| {
+        let mut life = Life::at_start(check, false);
+        life.on_listened();
+        life.on_proven_peer(&machine(1), &epoch());
+        life
+    };
+    assert_eq!(called(SecondClusterCheck::Passed).refusal(), None);
+    let mut began_alone = called(SecondClusterCheck::Listening);
+    assert_eq!(began_alone.refusal(), Some(ServiceRefusal::SecondCluster));
+    began_alone.on_epoch(&machine(1), &epoch());
+    assert_eq!(began_alone.refusal(), None, "it has rejoined the old cluster");
+}
+
+#[test]
 fn a_takeover_of_the_other_members_stops_only_a_lone_cluster_that_began_empty() {
     let mut lone = fixture::epoch();
     lone.acceptors = lone.acceptors.into_iter().take(1).collect();
