@@ -198,7 +198,7 @@ PAXOSD
     [[ $output == *'wrote a first value and read it back: "hello from run.sh"'* ]]
     run "$ROOT/run.sh" stop
     [ "$status" -eq 0 ]
-    terminal 80x28 en_US.UTF-8 "cd '$BATS_TEST_TMPDIR'; '$ROOT/run.sh' --local"
+    terminal 80x29 en_US.UTF-8 "cd '$BATS_TEST_TMPDIR'; '$ROOT/run.sh' --local"
     SEES_S=60 sees '^ended with 0'
     on_screen '^kept the values of the last run; the newest has index 1$'
     on_screen '^  ./run.sh stop '

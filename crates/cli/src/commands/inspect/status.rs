@@ -67,7 +67,7 @@ async fn describe_list(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
         cluster.nodes.iter().filter(has_values).max_by_key(|node| node.delivered_index)?;
     let list = fetch_brief(nodes, &learner.name).await?.list?;
     Some(format!(
-        "List: {}. The log of a learner takes {}, with the recent writes of keys.",
+        "List: {}. The log of a learner takes {} in all.",
         output::count_with_noun(list.values, "value"),
         size(list.log_bytes),
     ))
