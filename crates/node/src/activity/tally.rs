@@ -19,7 +19,7 @@ pub(super) fn tally(operations: &[Op], values: &[Bytes], count: impl FnMut(&str,
     tally.flush();
 }
 
-/// Returns the counts of one write of so many `bytes`.
+/// Returns the counts for a single write. `bytes` is the size of its key and value.
 pub(super) fn one_write(bytes: usize) -> Counts {
     Counts { writes: 1, written_bytes: bytes.try_into().unwrap_or_default(), ..Counts::default() }
 }

@@ -246,10 +246,7 @@ impl LearnerClient {
     /// no learner responds soon.
     #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
-        let timeout = 2 * self.hedge_delay(false);
-        let reply =
-            tokio::time::timeout(timeout, self.get_from_any_learner("/health", timeout)).await;
-        let health: Value = serde_json::from_slice(&reply.ok()?.ok()?.body).ok()?;
+        let health: Value = self.get_json("/health", 2 * self.hedge_delay(false)).await?;
         health.get("format_version")?.as_u64()?.try_into().ok()
     }
 
