@@ -222,9 +222,11 @@ impl AcceptorHost {
         if matches!(standing, Some(Standing::Outdated(_))) {
             out.push(Output::Forgetful);
         }
+        // A seal makes the old votes void, even if a later epoch has already removed the acceptor.
+        let has_stored_seal = self.stored_epoch().is_some_and(|epoch| epoch.number() > 1);
         if self.durable().is_some_and(|it| !it.acceptor().needs_old_journal())
             && std::mem::take(&mut self.disk.borrow_mut().has_old_journal)
-            && !matches!(standing, Some(Standing::Member(_)))
+            && !has_stored_seal
         {
             out.push(Output::DropsJournal);
         }

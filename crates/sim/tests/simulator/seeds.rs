@@ -36,3 +36,9 @@ fn a_partition_demands_no_progress_of_members_that_have_just_left() {
     let violation = runner::run(424_286_288_237, false).violation;
     assert!(violation.is_none(), "{violation:?}");
 }
+
+#[test]
+fn an_acceptor_that_is_readmitted_and_removed_in_one_turn_may_delete_its_damaged_journal() {
+    let violation = runner::run(63_077_516_132, false).violation;
+    assert!(violation.is_none(), "{violation:?}");
+}
