@@ -20,6 +20,9 @@ const HEADER_BYTES: usize = CHECKSUM_BYTES + 2;
 /// An upper bound on the bytes of the three numbers in a posting.
 const POSTING_OVERHEAD_BYTES_MAX: usize = 2 + 2 + 10;
 
+/// The number of bytes of a name that [`sort_key`] covers.
+const SORT_KEY_BYTES: usize = size_of::<u128>();
+
 /// Collects the postings of one block.
 #[derive(Debug, Default)]
 pub(super) struct BlockBuilder {
@@ -51,7 +54,7 @@ impl BlockBuilder {
     }
 
     pub(super) fn push(&mut self, name: &[u8], position: u64) {
-        let shared = self.previous_name.iter().zip(name).take_while(|(a, b)| a == b).count();
+        let shared = shared_length(&self.previous_name, name);
         let (_, rest) = name.split_at(shared);
         for length in [shared, rest.len()] {
             match u8::try_from(length) {
@@ -114,11 +117,34 @@ impl BlockReader {
 /// Returns the first 16 bytes of `name` as a number. A lower number belongs to a lower name, so
 /// sorting needs to compare the names themselves only if their numbers are equal.
 pub(super) fn sort_key(name: &[u8]) -> u128 {
-    let mut bytes = [0; 16];
+    if let Some(bytes) = name.first_chunk() {
+        return u128::from_be_bytes(*bytes);
+    }
+    // Two overlapping words are faster than a copy of variable length.
+    if let (Some(first), Some(last)) = (name.first_chunk(), name.last_chunk()) {
+        let first = u128::from(u64::from_be_bytes(*first));
+        let last = u128::from(u64::from_be_bytes(*last));
+        return (first << 64) | (last << (8 * (SORT_KEY_BYTES - name.len())));
+    }
+    let mut bytes = [0; SORT_KEY_BYTES];
     for (byte, of_name) in bytes.iter_mut().zip(name) {
         *byte = *of_name;
     }
     u128::from_be_bytes(bytes)
+}
+
+/// Returns the number of bytes with which both names begin.
+fn shared_length(a: &[u8], b: &[u8]) -> usize {
+    let mut shared = 0;
+    for (a, b) in a.chunks(SORT_KEY_BYTES).zip(b.chunks(SORT_KEY_BYTES)) {
+        let equal_bits = (sort_key(a) ^ sort_key(b)).leading_zeros();
+        let equal_bytes = usize::try_from(equal_bits / 8).unwrap_or(0);
+        shared += equal_bytes.min(a.len()).min(b.len());
+        if equal_bytes < SORT_KEY_BYTES {
+            break;
+        }
+    }
+    shared
 }
 
 pub(super) fn read_number(input: &mut &[u8]) -> io::Result<u64> {
@@ -135,4 +161,31 @@ fn read_length(input: &mut &[u8]) -> io::Result<usize> {
 
 pub(super) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "it is damaged, or belongs to another list")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_sort_key_is_the_beginning_of_the_name_padded_with_zeros(
+            name in prop::collection::vec(any::<u8>(), 0..20),
+        ) {
+            let padded = std::array::from_fn(|place| name.get(place).copied().unwrap_or(0));
+            prop_assert_eq!(sort_key(&name), u128::from_be_bytes(padded));
+        }
+
+        #[test]
+        fn the_shared_length_counts_the_equal_bytes_at_the_beginning(
+            prefix in prop::collection::vec(0..2_u8, 0..40),
+            endings in prop::array::uniform2(prop::collection::vec(0..2_u8, 0..20)),
+        ) {
+            let [a, b] = endings.map(|ending| [&prefix[..], &ending].concat());
+            let expected = a.iter().zip(&b).take_while(|(a, b)| a == b).count();
+            prop_assert_eq!(shared_length(&a, &b), expected);
+        }
+    }
 }

@@ -9,6 +9,12 @@ use super::{Limits, Run, TimeSpan};
 use crate::types::planted::{Bug, planted};
 use crate::types::{EpochDigest, Index};
 
+/// A key of [`Recent::sort`] holds this many bytes of a name.
+const KEY_NAME_BYTES: usize = 12;
+
+/// The remaining bits of that key, which hold the position of an event.
+const POSITION_MASK: u128 = u128::MAX >> (8 * KEY_NAME_BYTES);
+
 /// The names of all events in a range of list indices, in the order of the list.
 #[derive(Debug, Clone, Default)]
 pub struct Recent {
@@ -47,11 +53,11 @@ impl Recent {
     /// # Errors
     /// When `output` fails.
     pub fn write(&self, history: EpochDigest, output: impl Write) -> io::Result<Run> {
-        let mut postings: Vec<_> =
-            self.postings().map(|(name, index)| (sort_key(name), name, index)).collect();
-        postings.sort_unstable();
+        let mut keys: Vec<u128> = (0..).take(self.events.len()).collect();
+        self.sort(&mut keys, 0);
         let mut writer = RunWriter::new(history, self.range(), self.times.clone(), output);
-        for (_, name, index) in postings {
+        for key in keys {
+            let (name, index) = self.posting_of(key);
             writer.push(name, index)?;
         }
         writer.finish()
@@ -87,7 +93,71 @@ impl Recent {
 
     /// Returns the name and the index of each event, in the order of the list.
     pub(super) fn postings(&self) -> impl Iterator<Item = (&[u8], Index)> {
-        let name_at = |place: &Range<usize>| self.names.get(place.clone()).unwrap_or_default();
-        self.events.iter().map(move |(index, place)| (name_at(place), *index))
+        self.events.iter().map(|(index, place)| (self.name_at(place), *index))
+    }
+
+    /// Sorts `keys` by the names of their events, and then by index. The first `offset` bytes of
+    /// those names must be equal.
+    ///
+    /// The low bits of a key hold the position of its event in `events`. This function puts the
+    /// next bytes of the name into the high bits, because numbers sort much faster than names.
+    fn sort(&self, keys: &mut [u128], offset: usize) {
+        let mut has_more_bytes = false;
+        for key in keys.iter_mut() {
+            let rest = self.posting_of(*key).0.get(offset..).unwrap_or_default();
+            has_more_bytes |= !rest.is_empty();
+            *key = (sort_key(rest) & !POSITION_MASK) | (*key & POSITION_MASK);
+        }
+        if !has_more_bytes {
+            // The names can still differ in their number of trailing zeros.
+            return keys.sort_unstable_by_key(|key| self.posting_of(*key));
+        }
+        keys.sort_unstable();
+        let groups = keys.chunk_by_mut(|a, b| a & !POSITION_MASK == b & !POSITION_MASK);
+        for group in groups.filter(|group| group.len() > 1) {
+            self.sort(group, offset + KEY_NAME_BYTES);
+        }
+    }
+
+    /// Returns the name and the index of the event whose position `key` holds.
+    fn posting_of(&self, key: u128) -> (&[u8], Index) {
+        let position = usize::try_from(key & POSITION_MASK).ok();
+        let event = position.and_then(|position| self.events.get(position));
+        let (index, place) = event.expect("a key has the position of an event");
+        (self.name_at(place), *index)
+    }
+
+    fn name_at(&self, place: &Range<usize>) -> &[u8] {
+        self.names.get(place.clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn events_are_sorted_by_name_and_then_by_index(
+            shapes in vec((0..30_usize, vec(0..2_u8, 1..4)), 0..80),
+        ) {
+            // The names share long beginnings, repeat, and end in zeros.
+            let mut recent = Recent::starting_at(Index::FIRST);
+            for (length, ending) in shapes {
+                let name = [vec![1; length], ending].concat();
+                recent.push(Some(&name), 1, 1, &Limits::default());
+            }
+            let mut expected: Vec<_> = recent.postings().collect();
+            expected.sort_unstable();
+
+            let mut keys: Vec<u128> = (0..).take(expected.len()).collect();
+            recent.sort(&mut keys, 0);
+
+            let sorted: Vec<_> = keys.into_iter().map(|key| recent.posting_of(key)).collect();
+            prop_assert_eq!(sorted, expected);
+        }
     }
 }
