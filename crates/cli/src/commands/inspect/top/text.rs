@@ -3,6 +3,7 @@
 
 use paxosd_survey::capacity::size;
 use paxosd_survey::top::{CallerRow, Load, PrefixRow, RowKind, StoreSize, Top};
+use textwrap::core::display_width;
 
 use crate::output::{EMPTY_CELL, Tone, count_with_noun, escape_for_display, wrapped};
 use crate::services::top::quoted;
@@ -89,7 +90,7 @@ impl Columns {
             HEADINGS.iter().take(count).map(|heading| 1 + figure_width(heading)).sum()
         };
         let names = top.callers.iter().map(caller_name).chain(top.prefixes.iter().map(prefix_name));
-        let longest = names.map(|name| name.chars().count()).fold(NAME_WIDTH_MIN, usize::max);
+        let longest = names.map(|name| display_width(&name)).fold(NAME_WIDTH_MIN, usize::max);
         let width = width.unwrap_or(usize::MAX);
         let fits = |count: &usize| NAME_WIDTH_MIN + figures_width(*count) <= width;
         // Without events, their column would only take space from the names.
@@ -117,14 +118,22 @@ impl Columns {
 
     fn line(self, name: &str, figures: impl IntoIterator<Item = String>) -> String {
         let Self { name_width, figure_count } = self;
-        // The end of a name says more than its beginning, which the rows often share.
-        let excess = name.chars().count().saturating_sub(name_width);
-        let cut = || ['…'].into_iter().chain(name.chars().skip(excess + 1)).collect();
-        let name: String = if excess > 0 { cut() } else { name.to_owned() };
+        let name = shortened(name, name_width);
+        let padding = " ".repeat(name_width.saturating_sub(display_width(&name)));
         let cells = figures.into_iter().zip(HEADINGS).take(figure_count);
         let cells = cells.map(|(text, heading)| format!("{text:>0$}", 1 + figure_width(heading)));
-        [format!("{name:name_width$}")].into_iter().chain(cells).collect()
+        [name, padding].into_iter().chain(cells).collect()
     }
+}
+
+/// Fits `name` into `width` columns of the terminal. It keeps the end, which says more than the
+/// beginning that the rows often share.
+fn shortened(name: &str, width: usize) -> String {
+    if display_width(name) <= width {
+        return name.to_owned();
+    }
+    let mut endings = name.char_indices().filter_map(|(start, _)| name.get(start..));
+    format!("…{}", endings.find(|ending| display_width(ending) < width).unwrap_or_default())
 }
 
 fn figure_width(heading: &str) -> usize {
@@ -209,5 +218,16 @@ mod tests {
             assert!(!text.contains('\x1b') && text.matches("[2J").count() == 2, "{text}");
         }
         assert!(report(&top, false, Some(80)).contains("SIZE HISTORY"));
+    }
+
+    #[test]
+    fn wide_characters_keep_the_columns_aligned() {
+        let names = ["orders/".to_owned(), "注文/".to_owned(), "注文".repeat(30)];
+        let prefixes = names.iter().map(|name| PrefixRow::new(RowKind::Folder, name)).collect();
+
+        let text = report(&Top { prefixes, ..Top::default() }, false, Some(80));
+
+        let widths: Vec<_> = text.lines().rev().take(4).map(display_width).collect();
+        assert_eq!(widths, [80; 4], "{text}");
     }
 }
