@@ -65,9 +65,9 @@ impl Machine {
             format!("the machine was not idle: its load average was {load:.2} before the start")
         });
         let filtered = self.is_filtered.then(|| {
-            "the packet filter follows every connection of the loopback, as rules of Docker's make \
-             it do, and takes a part of the processors; root can measure without by `unshare --net \
-             sh -c 'ip link set lo up && cargo compare'`"
+            "firewall rules, such as Docker's, make the kernel track the loopback connections, \
+             which costs CPU time. To avoid that cost, run `unshare --net sh -c 'ip link set lo \
+             up && cargo compare'` as root"
                 .to_owned()
         });
         busy.into_iter().chain(filtered).collect()

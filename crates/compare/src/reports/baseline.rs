@@ -1,7 +1,7 @@
 //! paxosd beside an older paxosd, as a table.
 
 use super::targets::row;
-use super::text::{Markdown, bewares, environment, failures};
+use super::text::{Markdown, environment, failures, warning_paragraphs};
 use crate::plan::cell::VALUE_BYTES;
 use crate::plan::tables::{BASELINE_CELL, BASELINE_PAIR, BASELINE_SYSTEMS, TARGET_CELLS};
 use crate::results::Results;
@@ -33,7 +33,7 @@ pub(crate) fn markdown(results: &Results) -> String {
         results.seconds,
         results.rounds,
         environment(&results.conditions),
-        bewares(&results.conditions.machine),
+        warning_paragraphs(&results.conditions.machine),
         table.text,
         failures(results),
     )

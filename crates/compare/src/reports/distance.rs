@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::text::{Markdown, bewares, environment, or_dash};
+use super::text::{Markdown, environment, or_dash, warning_paragraphs};
 use crate::plan::tables::PAIR;
 use crate::results::Spread;
 use crate::results::distance::{Call, Distances};
@@ -46,13 +46,14 @@ pub(crate) fn markdown(measured: &Distances) -> String {
         }
     }
     format!(
-        "Measured on {} by `cargo compare --distance {}` ({}). Three members run with etcd's flags \
-         and default settings. Proxies delay their bytes, and each sync takes {sync_ms} ms more. \
-         The times are medians, and a lower ratio is better.{}\n\n{}",
+        "Measured on {} by `cargo compare --distance {}` ({}). Each system runs three members \
+         with etcd's flags and default settings. Proxies delay the traffic between the members, \
+         and each disk sync is delayed by {sync_ms} ms. The times are medians. The ratio divides \
+         paxosd's time by etcd's, so lower is better.{}\n\n{}",
         conditions.date,
         round_trips_us.iter().map(in_ms).collect::<Vec<_>>().join(","),
         environment(conditions),
-        bewares(&conditions.machine),
+        warning_paragraphs(&conditions.machine),
         table.text,
     )
 }

@@ -1,6 +1,6 @@
 //! Leaders that went, as text.
 
-use super::text::{Markdown, bewares, environment};
+use super::text::{Markdown, environment, warning_paragraphs};
 use crate::plan::failover::{EVENTS, LOAD, SYSTEMS};
 use crate::plan::system::System;
 use crate::results::Spread;
@@ -59,28 +59,25 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
         }
     }
     let (flag, losses) = if failovers.samples.iter().any(|it| it.system == System::Three) {
-        (
-            " --three",
-            "The clients of the killed process lose the requests that it has not answered.",
-        )
+        (" --three", "The requests that the killed process has not answered yet count as failed.")
     } else {
         (
             "",
-            "A third of the clients of etcd and ZooKeeper talk to the leader itself, and lose the \
-             requests that it has not answered. Clients of paxosd talk to its client nodes, and \
-             lose none.",
+            "A third of the callers of etcd and ZooKeeper are connected to the leader, and lose \
+             the requests that the leader has not answered yet. The callers of paxosd are \
+             connected to its client nodes, and lose no requests.",
         )
     };
     let runs = failovers.samples.iter().map(|it| it.run).max().unwrap_or_default();
     format!(
         "Measured on {} by `cargo compare{flag} --failover {runs}` ({}), with new nodes and \
          default settings in every run. The gap is the longest time in which no write succeeds, \
-         while {} clients write without pause. A client that loses its node, or gets no answer for \
-         10 s, goes on with the next node. {losses}{}\n\n{}{}",
+         while {} callers write continuously. A caller moves to the next node if its connection \
+         breaks, or if it gets no response for 10 s. {losses}{}\n\n{}{}",
         failovers.conditions.date,
         environment(&failovers.conditions),
         LOAD.clients,
-        bewares(&failovers.conditions.machine),
+        warning_paragraphs(&failovers.conditions.machine),
         table.text,
         set_aside(failovers),
     )
@@ -90,7 +87,7 @@ pub(crate) fn markdown(failovers: &Failovers) -> String {
 fn set_aside(failovers: &Failovers) -> String {
     match failovers.set_aside {
         0 => String::new(),
-        times => format!("\n\nMeasured again, for the machine stood still: {times}."),
+        times => format!("\n\nRuns repeated because the computer paused: {times}."),
     }
 }
 
@@ -130,8 +127,8 @@ mod tests {
                 "| `kill -9` | ZooKeeper | 3 | 500 ms | at least 3000 ms | 6 |",
             ]
         );
-        assert!(text.contains("16 clients") && text.contains("A processor, 2 cores"), "{text}");
-        assert!(!text.contains("SIGSTOP") && !text.contains("Beware"), "{text}");
+        assert!(text.contains("16 callers") && text.contains("A processor, 2 cores"), "{text}");
+        assert!(!text.contains("SIGSTOP") && !text.contains("Warning"), "{text}");
     }
 
     #[test]
@@ -143,9 +140,9 @@ mod tests {
     #[test]
     fn runs_that_do_not_count_are_told() {
         let mut failovers = failovers(Vec::new());
-        assert!(!markdown(&failovers).contains("again"));
+        assert!(!markdown(&failovers).contains("repeated"));
         failovers.set_aside = 2;
-        assert!(markdown(&failovers).ends_with("again, for the machine stood still: 2."));
+        assert!(markdown(&failovers).ends_with("repeated because the computer paused: 2."));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A log that has grown, as text.
 
-use super::text::{Markdown, bewares, in_short};
+use super::text::{Markdown, in_short, warning_paragraphs};
 use crate::plan::cell::{BULK_VALUES, Cell, VALUE_BYTES};
 use crate::plan::growth::{CELLS, FILL, NEAR_VALUES, ROUNDS, WRITERS};
 use crate::results::growth::{CatchUp, Grown, Growth};
@@ -22,7 +22,7 @@ pub(crate) fn markdown(growth: &Growth) -> String {
         growth.version,
         FILL.clients,
         rounded(growth.fill_per_second),
-        bewares(&growth.machine),
+        warning_paragraphs(&growth.machine),
         latencies(growth),
         nodes(&growth.nodes),
         growth.catch_ups.iter().map(catch_up).collect::<Vec<_>>().join("\n\n"),
@@ -37,7 +37,7 @@ fn failures(growth: &Growth) -> String {
     };
     match growth.set_aside {
         0 => failed,
-        times => format!("{failed} Measured again, for the machine stood still: {times}."),
+        times => format!("{failed} Runs repeated because the computer paused: {times}."),
     }
 }
 
@@ -114,10 +114,10 @@ fn catch_up(it: &CatchUp) -> String {
         );
     };
     format!(
-        "One that starts with an empty directory while {} clients write has {values} values after \
-         {seconds:.1} s, and is within {} values of the other learner: {rate} values per second. \
-         Its memory peaks at {peak}. The clients write {} values per second meanwhile, and {} \
-         before and after.",
+        "A learner that starts with an empty directory while {} callers write has {values} values \
+         after {seconds:.1} s, and is then within {} values of the other learner. That is {rate} \
+         values per second. Its memory peaks at {peak}. The callers write {} values per second \
+         meanwhile, and {} before and after.",
         WRITERS.clients,
         grouped(NEAR_VALUES),
         rounded(writers.meanwhile_per_second),
@@ -170,7 +170,7 @@ mod tests {
             "| writes, 64 clients | 1.20 ms / 4.00 ms / 40,000 | 1.32 ms / 6.00 ms / 40,000 | 1.10x, 1.50x |",
             "| learner | 32 MiB | 1400 MiB | 700 ms |",
             "while nobody writes has all 10,000,000 values after 5.0 s: 2,000,000 values per second.",
-            "while 64 clients write has 10,000,000 values after 5.0 s, and is within 20,000 values of",
+            "64 callers write has 10,000,000 values after 5.0 s, and is then within 20,000 values",
             "write 37,000 values per second meanwhile, and 40,000 before and after.\n\nNo request failed.",
         ] {
             assert!(text.contains(told), "{told}\n{text}");
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn what_went_wrong_is_told() {
         let text = markdown(&Growth { failed: 1_500, set_aside: 2, ..growth() });
-        let told = "Requests that failed: 1,500. Measured again, for the machine stood still: 2.";
+        let told = "Requests that failed: 1,500. Runs repeated because the computer paused: 2.";
         assert!(text.ends_with(told), "{text}");
     }
 

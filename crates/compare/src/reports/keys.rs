@@ -1,6 +1,6 @@
 //! The keys of paxosd beside those of etcd, through the same API and with the same client.
 
-use super::text::{Markdown, bewares, environment};
+use super::text::{Markdown, environment, warning_paragraphs};
 use crate::plan::tables::{KEYS_CELLS, KEYS_SYSTEMS};
 use crate::results::{Results, Sample};
 use crate::units::{as_f64, grouped, ms, rounded};
@@ -49,15 +49,16 @@ pub(crate) fn markdown(results: &Results) -> String {
 
     format!(
         "Measured on {} by `cargo compare --keys --seconds {}` in {} rounds ({}). The same \
-         client sends the same requests to both, with values of 128 bytes. Speeds are per second. \
-         All watchers see each of ten writes a second, and the latency of an event is the time \
-         since its write was sent. {} requests failed.{}\n\n{}",
+         program sends the same requests to both systems, with values of 128 bytes. The rates are \
+         per second. In the loads with watches, ten writes a second are delivered to every \
+         watcher, and the latency of an event is the time since its write was sent. {} requests \
+         failed.{}\n\n{}",
         results.conditions.date,
         results.seconds,
         results.rounds,
         environment(&results.conditions),
         grouped(results.failures()),
-        bewares(&results.conditions.machine),
+        warning_paragraphs(&results.conditions.machine),
         table.text,
     )
 }

@@ -1,6 +1,6 @@
 //! The loads on the API server, as a table.
 
-use super::text::{Markdown, bewares, environment, or_dash, ratio_cell};
+use super::text::{Markdown, environment, or_dash, ratio_cell, warning_paragraphs};
 use crate::plan::kubernetes::{CALLERS, LOADS, Load, OBJECTS, TEXT_BYTES};
 use crate::plan::tables::PAIR;
 use crate::results::Spread;
@@ -23,18 +23,18 @@ pub(crate) fn markdown(measured: &Measured) -> String {
         table.row(row(&measured.samples, load, measured.seconds));
     }
     format!(
-        "Measured on {} by `cargo compare --kubernetes PATH --seconds {} --rounds {}` ({}). \
-         The API server runs on three processes of paxosd and on three members of etcd in turn, \
-         and reaches them without TLS. It begins with {OBJECTS} config maps of {TEXT_BYTES} bytes. \
-         A time is the median latency. The CPU is the processor time of the store for one \
-         operation; that of a list includes a pause and a write. Figures are medians of the \
-         rounds. A ratio divides the time that paxosd takes by etcd's in the same round, so lower \
-         is better.{}\n\n{}\n\n{} requests failed.",
+        "Measured on {} by `cargo compare --kubernetes PATH --seconds {} --rounds {}` ({}). The \
+         API server runs on three processes of paxosd and on three members of etcd in turn, and \
+         connects to them without TLS. At the start, it stores {OBJECTS} ConfigMaps of \
+         {TEXT_BYTES} bytes each. The times are median latencies. The store's CPU time is given \
+         for one operation; for a list, it includes the pause and the write before the list. The \
+         figures are the medians of the rounds. A ratio divides the time that paxosd takes by \
+         etcd's in the same round, so lower is better.{}\n\n{}\n\n{} requests failed.",
         measured.conditions.date,
         measured.seconds,
         measured.rounds,
         environment(&measured.conditions),
-        bewares(&measured.conditions.machine),
+        warning_paragraphs(&measured.conditions.machine),
         table.text,
         measured.failures(),
     )

@@ -1,6 +1,6 @@
 //! What was measured as text: lines as it goes on, and the part of docs/reference/benchmarks.md.
 
-use super::text::{Markdown, bewares, failures, versions, with_range};
+use super::text::{Markdown, failures, versions, warning_paragraphs, with_range};
 use crate::plan::cell::{BULK_VALUES, Cell, VALUE_BYTES, Work};
 use crate::plan::system::System;
 use crate::results::{Results, Sample, SetAside};
@@ -133,7 +133,7 @@ fn conditions(results: &Results) -> String {
     for (name, value) in rows {
         text = format!("{text}| {name} | {value} |\n");
     }
-    text.trim_end().to_owned() + &bewares(machine)
+    text.trim_end().to_owned() + &warning_paragraphs(machine)
 }
 
 /// The peers that were measured.
@@ -191,9 +191,9 @@ fn figures(results: &Results) -> String {
         }
     }
     format!(
-        "Latencies are for whole requests. The processor time per operation is that of all nodes \
-         together; the next column has that of the load. The memory is that of the largest \
-         process.\n\n{}",
+        "The latencies are those of whole requests. The CPU time per operation is the sum for all \
+         nodes, and the next column shows the CPU time of the load generator. The memory is that \
+         of the largest process.\n\n{}",
         table.text
     )
 }
@@ -221,8 +221,9 @@ fn set_aside(results: &Results) -> Option<String> {
     let longest = results.set_aside.iter().map(|it| it.stood_still_us).max()?;
     let failed = results.set_aside.iter().map(|it| it.failed).sum();
     Some(format!(
-        "Measured again, for the machine itself stood still meanwhile, so that not even the load \
-         ran: {} measurement{}, for {} at the longest; {} requests failed in what was set aside.",
+        "{} measurement{} had to be repeated, because the whole computer paused, including the \
+         load generator. The longest pause was {}, and {} requests failed in the discarded \
+         measurements.",
         results.set_aside.len(),
         if results.set_aside.len() == 1 { "" } else { "s" },
         ms(as_f64(longest)),
@@ -296,13 +297,13 @@ mod tests {
     #[test]
     fn what_was_measured_again_is_told() {
         let mut results = results(vec![sample(1, System::EtcdGrpc, WRITES, 10.0)]);
-        assert!(!markdown(&results, "", "").contains("again"));
+        assert!(!markdown(&results, "", "").contains("repeated"));
         let (system, cell) = (System::EtcdGrpc, WRITES);
         let paused = SetAside { round: 1, system, cell, stood_still_us: 13_900_000, failed: 62 };
         assert!(again(&paused).ends_with("stood still for 13900 ms, and 62 requests failed"));
         results.set_aside.push(paused);
         let text = markdown(&results, "", "");
-        assert!(text.contains("1 measurement, for 13900 ms at the longest; 62 req"), "{text}");
+        assert!(text.contains("The longest pause was 13900 ms, and 62 requests"), "{text}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Changes of the voting members, as a table.
 
-use super::text::{Markdown, bewares, environment};
+use super::text::{Markdown, environment, warning_paragraphs};
 use crate::plan::members::{CHANGES, LOAD, SYSTEMS};
 use crate::results::Spread;
 use crate::results::members::{Changes, Sample};
@@ -27,14 +27,15 @@ pub(crate) fn markdown(changes: &Changes) -> String {
         }
     }
     format!(
-        "Measured on {} by `cargo compare --members` ({}), with new nodes and default settings \
-         in every run. The gap is the longest time in which no write succeeds, while {} clients \
-         write without pause. etcd adds a member, waits until it runs, and removes another one \
-         that does not lead. Its clients that talk to the removed member lose a request.{}\n\n{}",
+        "Measured on {} by `cargo compare --members` ({}), with new nodes and default settings in \
+         every run. The gap is the longest time in which no write succeeds, while {} callers \
+         write continuously. For etcd, the change adds a member, waits until that member runs, \
+         and then removes a follower. Each caller that is connected to the removed member loses \
+         one request.{}\n\n{}",
         changes.conditions.date,
         environment(&changes.conditions),
         LOAD.clients,
-        bewares(&changes.conditions.machine),
+        warning_paragraphs(&changes.conditions.machine),
         table.text,
     )
 }
@@ -64,6 +65,6 @@ mod tests {
                 "| one of three replaced | etcd HTTP/JSON | 1 | 100 ms | 100 ms | 1 |",
             ]
         );
-        assert!(text.contains("64 clients") && !text.contains("five"), "{text}");
+        assert!(text.contains("64 callers") && !text.contains("five"), "{text}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::text::{Markdown, bewares, environment, failure_list, or_dash};
+use super::text::{Markdown, environment, failure_list, or_dash, warning_paragraphs};
 use crate::plan::slow::{CALLS_PER_SECOND, Situation};
 use crate::plan::tables::PAIR;
 use crate::results::slow::{Calls, Figures, Sample, SlowMachines, Times};
@@ -32,15 +32,15 @@ const COST_ROWS: [Row<Figures, Option<f64>>; 3] = [
 pub(crate) fn markdown(measured: &SlowMachines) -> String {
     let SlowMachines { conditions, adaptation_seconds, seconds, samples } = measured;
     let introduction = format!(
-        "Measured on {} by `cargo compare --slow-machines` ({}). Each situation has a new cluster \
-         with default settings, which gets {adaptation_seconds} s to adapt. Then \
-         {CALLS_PER_SECOND} puts a second begin at each measured machine for {seconds} s, and then \
-         as many linearizable gets. A time is the highest of the medians at these machines. \
-         \"Stopped\" is the same cluster {adaptation_seconds} s after the slow or far machine was \
-         killed.{}",
+        "Measured on {} by `cargo compare --slow-machines` ({}). Each situation starts a new \
+         cluster with default settings, and gives it {adaptation_seconds} s to adapt. Each \
+         measured machine then receives {CALLS_PER_SECOND} puts a second for {seconds} s, \
+         followed by the same number of linearizable gets. The table shows the median latency at \
+         the slowest of these machines. The columns marked \"stopped\" show the same cluster \
+         {adaptation_seconds} s after the slow or distant machine was killed.{}",
         conditions.date,
         environment(conditions),
-        bewares(&conditions.machine),
+        warning_paragraphs(&conditions.machine),
     );
     let parts = [Some(introduction), calls(samples), costs(samples), Some(failures(samples))];
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")

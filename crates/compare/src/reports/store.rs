@@ -1,6 +1,6 @@
 //! What a large store costs, as text.
 
-use super::text::{Markdown, bewares, environment, failure_list, or_dash};
+use super::text::{Markdown, environment, failure_list, or_dash, warning_paragraphs};
 use crate::options::Options;
 use crate::plan::store::{
     BATCH_KEYS, FILLERS, STEADY_BATCH_KEYS, STEADY_WRITERS, STEP_WRITERS, STEPS, Step,
@@ -84,7 +84,7 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
         introduction(measured, &format!("--page-keys {} --store", options.page_keys)),
         grouped(options.page_keys),
         STEP_WRITERS,
-        bewares(&measured.conditions.machine),
+        warning_paragraphs(&measured.conditions.machine),
         durations.text,
         memory.text,
         failures(&failed),
@@ -129,7 +129,7 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
         options.periods,
         options.period_seconds,
         options.megabytes_per_second,
-        bewares(&measured.conditions.machine),
+        warning_paragraphs(&measured.conditions.machine),
         table.text,
         failures(&failed),
     )

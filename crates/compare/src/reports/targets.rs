@@ -1,6 +1,6 @@
 //! The loads of `--keys --cells targets`, as a table.
 
-use super::text::{Markdown, bewares, environment, failures, or_dash, ratio_cell};
+use super::text::{Markdown, environment, failures, or_dash, ratio_cell, warning_paragraphs};
 use crate::plan::cell::{Cell, Load, Work};
 use crate::plan::system::System;
 use crate::plan::tables::{PAIR, TARGET_CELLS};
@@ -16,17 +16,17 @@ pub(crate) fn markdown(results: &Results) -> String {
         table.row(row);
     }
     format!(
-        "Measured on {} by `cargo compare --keys --cells targets --seconds {} --rounds {}` \
-         ({}). Three processes of paxosd and three members of etcd take turns. The same client \
-         asks all three nodes over gRPC, and checks each answer. Reads are linearizable. A time \
-         is the median latency; \"CPU\" is the processor time of all servers for one operation. \
-         Figures are medians of the rounds. The ratio divides paxosd's figure by etcd's in the \
-         same round, so lower is better.{}\n\n{}\n\n{}",
+        "Measured on {} by `cargo compare --keys --cells targets --seconds {} --rounds {}` ({}). \
+         Three processes of paxosd and three members of etcd run in turn. The same program calls \
+         all three machines over gRPC, and checks each response. Reads are linearizable. A figure \
+         marked \"CPU\" is the CPU time of all servers for one operation, and any other time is \
+         the median latency. The figures are the medians of the rounds. The ratio divides \
+         paxosd's figure by etcd's in the same round, so lower is better.{}\n\n{}\n\n{}",
         results.conditions.date,
         results.seconds,
         results.rounds,
         environment(&results.conditions),
-        bewares(&results.conditions.machine),
+        warning_paragraphs(&results.conditions.machine),
         table.text,
         failures(results),
     )

@@ -34,9 +34,9 @@ impl Markdown {
     }
 }
 
-/// What makes the figures of `machine` lower than they could be, each in a paragraph behind others.
-pub(crate) fn bewares(machine: &Machine) -> String {
-    let paragraphs = machine.warnings().into_iter().map(|it| format!("\n\nBeware: {it}."));
+/// Returns a paragraph for each condition of `machine` that makes the figures worse.
+pub(crate) fn warning_paragraphs(machine: &Machine) -> String {
+    let paragraphs = machine.warnings().into_iter().map(|it| format!("\n\nWarning: {it}."));
     paragraphs.collect()
 }
 

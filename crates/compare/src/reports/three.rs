@@ -1,6 +1,6 @@
 //! paxosd in three processes, beside its ten processes and the three of etcd and ZooKeeper.
 
-use super::text::{Markdown, bewares, environment, failures, with_range};
+use super::text::{Markdown, environment, failures, warning_paragraphs, with_range};
 use crate::plan::cell::Cell;
 use crate::plan::system::System;
 use crate::plan::tables::{THREE_CELLS, THREE_SYSTEMS};
@@ -18,15 +18,15 @@ pub(crate) fn markdown(results: &Results) -> String {
         }
     }
     format!(
-        "Measured on {} by `cargo compare --three --seconds {}` in {} rounds ({}). Figures are \
-         medians. The last column says how many times as fast the three processes of paxosd were \
-         in the same round. Clients are spread over all machines, except in the rows \"at the \
-         leader\".{}\n\n{}\n\n{}",
+        "Measured on {} by `cargo compare --three --seconds {}` in {} rounds ({}). The figures \
+         are the medians of the rounds. The last column shows how many times as fast the three \
+         processes of paxosd were as the other system in the same round. The callers are spread \
+         over all machines, except in the rows marked \"at the leader\".{}\n\n{}\n\n{}",
         results.conditions.date,
         results.seconds,
         results.rounds,
         environment(&results.conditions),
-        bewares(&results.conditions.machine),
+        warning_paragraphs(&results.conditions.machine),
         table.text,
         failures(results),
     )
