@@ -59,7 +59,7 @@ states! {
     a_node_with_a_certificate_of_another_ca =>
         1, Some("node_unhealthy"), ["client2 runs, but cannot be asked: its certificate"];
     a_replaced_machine_that_boots_again => 1, Some("twin"), ["second process"];
-    a_caller_without_a_token => 4, None, ["needs a valid token", "set PAXOSD_TOKEN"];
+    a_caller_without_a_token => 4, None, ["needs a valid token", "set PAXOSD_TOKEN", "/v3/auth/"];
 }
 
 fn a_healthy_cluster() -> Stage {

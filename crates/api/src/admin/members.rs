@@ -436,7 +436,10 @@ impl MembersService {
         let silent = self.names_with_machines(change.silent.iter().map(|it| it.node()));
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
             .detail(format!("these acceptors do not answer: {silent}"))
-            .hint("start them, or leave them out")
+            .hint(
+                "start them, or leave them out. `paxosd init HOST --replace NAME` replaces a lost \
+                 machine",
+            )
     }
 
     /// Describes which nodes the running change waits for.

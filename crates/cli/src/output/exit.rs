@@ -50,8 +50,8 @@ impl From<Exit> for ExitCode {
 }
 
 /// The hint for when no node could be reached.
-pub(crate) const IS_CLUSTER_RUNNING_HINT: &str =
-    "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
+pub(crate) const IS_CLUSTER_RUNNING_HINT: &str = "is the cluster running? --url or \
+    PAXOSD_ENDPOINTS says where it is. If you have no cluster yet, `paxosd dev` starts one here";
 
 /// The hint for when a node's certificate was rejected.
 pub(crate) const WRONG_CERTIFICATE_HINT: &str = "PAXOSD_CA_FILE, or tls.ca_file in the \

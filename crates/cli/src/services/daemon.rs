@@ -36,7 +36,10 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     let lacks_own_line = completed.is_some();
     let config = completed.unwrap_or(config);
     let nodes = selected_nodes(args, file, &config, env).map_err(|errors| {
-        Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
+        Failure::from(errors).hint(
+            "check that this file is the current one. To try paxosd on one computer, run \
+             `paxosd dev` instead",
+        )
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
     // Decide how each machine starts, unless `paxosd etcd` has already done so.

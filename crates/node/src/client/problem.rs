@@ -147,7 +147,9 @@ fn read_timeout_problem() -> Problem {
 #[must_use]
 pub fn refused(refusal: Refusal) -> Problem {
     match refusal {
-        Refusal::Compacted => Problem::gone("Revision compacted").detail(refusal.to_string()),
+        Refusal::Compacted => Problem::gone("Revision compacted")
+            .detail(refusal.to_string())
+            .hint("use a later revision; only an archive or a backup still has the older versions"),
         Refusal::NoSpace => Problem::new(
             StatusCode::INSUFFICIENT_STORAGE,
             "store-full",

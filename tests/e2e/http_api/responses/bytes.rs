@@ -88,6 +88,21 @@ fn random_values_pass_pipes_and_an_export_and_import_unchanged() {
 }
 
 #[test]
+fn an_export_that_finds_nothing_says_why() {
+    let cluster = start();
+    let errors_of = |line| String::from_utf8(command(&cluster, line).output().unwrap().stderr);
+    for value in 1..=3 {
+        ok(&cluster, &format!("keys put a/1 {value}"));
+    }
+
+    assert_eq!(errors_of("keys export a/").unwrap(), "");
+    assert_eq!(ok(&cluster, "keys export b/"), "");
+    assert!(errors_of("keys export b/").unwrap().contains("no keys were found"));
+    ok(&cluster, "keys compact 3");
+    assert!(errors_of("keys export a/ --revision 2").unwrap().contains("an archive or a backup"));
+}
+
+#[test]
 fn keys_that_are_too_long_for_a_url_are_listed_and_exported() {
     let cluster = start();
     let client = cluster.client(1);

@@ -110,9 +110,10 @@ impl ReportResponses {
 /// Returns the failure for a `problem` with status 401 or 403 from `node`, and `None` for any other
 /// status.
 pub(crate) fn auth_failure(node: &str, problem: &Problem) -> Option<Failure> {
-    const TOKEN_HINT: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
-                         `paxosd token NAME --may read --file FILE` makes one, and so does \
-                         a login of etcd";
+    const TOKEN_HINT: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read. If \
+        you have an etcd user, post {\"name\":\"USER\",\"password\":\"PASSWORD\"} to \
+        /v3/auth/authenticate to get a token. If the nodes have a token file, `paxosd token NAME \
+        --may read --file FILE` adds a token to it";
     let Problem { detail, hint, .. } = problem.clone();
     let (what, hint) = match problem.http_status {
         StatusCode::UNAUTHORIZED => ("needs a valid token", None),

@@ -121,7 +121,9 @@ fn translate_peer_auth_flags(
     }
     if key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
         flags.add_warning(
-            "the peer port has no CA and no secret token: who reaches it has all permissions",
+            "the peer port has no CA and no secret token, so anyone who reaches it has all \
+             permissions. Set --initial-cluster-token to the output of `paxosd token`, the same \
+             on all members",
         );
     }
     document.set("api", "node_key_file", dir.node_key_file());

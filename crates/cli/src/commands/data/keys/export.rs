@@ -78,6 +78,9 @@ pub(super) async fn export(
             }
         };
         let Some(page) = keys.next_page().await.map_err(to_failure)? else { return Ok(()) };
+        if is_first && page.keys.is_empty() {
+            output::print_to_stderr("no keys were found; check the prefix and the revision");
+        }
         if ttls.is_none() && page.keys.iter().any(|entry| entry.lease.is_some()) {
             ttls = Some(lease_ttls(client, prefix).await.map_err(to_failure)?);
         }

@@ -67,13 +67,14 @@ pub(super) fn check_flags(setup: &Setup) -> Result<(), Failure> {
 }
 
 fn describe_data(log: &EtcdLog, store: &Store) -> String {
+    let counted = |count: usize, noun| output::count_with_noun(count.try_into().unwrap_or(0), noun);
     format!(
-        "members: {}\ndata:    {} keys at revision {}, {} leases, {} users",
+        "members: {}\ndata:    {} at revision {}, {}, {}",
         reasons::names(&log.members),
-        store.len(),
+        counted(store.len(), "key"),
         store.revision(),
-        store.leases().count(),
-        store.users().users.len()
+        counted(store.leases().count(), "lease"),
+        counted(store.users().users.len(), "user"),
     )
 }
 
