@@ -26,7 +26,10 @@ if [ ! -x "$dir/promtool" ]; then
     trap 'rm -r "$package"' EXIT
     {
         [ "$(id -u)" -ne 0 ] || apt-get update -q
-        (cd "$package" && apt-get download -q prometheus)
+        # Since Debian 13, promtool has a package of its own.
+        name=prometheus
+        [ -z "$(apt-cache show promtool 2>/dev/null)" ] || name=promtool
+        (cd "$package" && apt-get download -q "$name")
     } >&2
     dpkg-deb --fsys-tarfile "$package"/*.deb | tar -xO ./usr/bin/promtool >"$dir/promtool.new"
     chmod +x "$dir/promtool.new"
