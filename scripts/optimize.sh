@@ -62,8 +62,13 @@ trap clean_up EXIT
 
 # build NAME FLAG...: builds the program into NAME/release.
 build() {
+    local flags encoded
     if [[ -z ${OPTIMIZE_TRIAL:-} ]]; then
-        RUSTFLAGS="${RUSTFLAGS:-} ${*:2}" CARGO_TARGET_DIR=$target/$1 \
+        # Cargo splits RUSTFLAGS at spaces, which the paths in our flags may contain. It splits
+        # CARGO_ENCODED_RUSTFLAGS at the unit separator instead.
+        read -ra flags <<<"${RUSTFLAGS:-}"
+        printf -v encoded '%s\037' "${flags[@]}" "${@:2}"
+        CARGO_ENCODED_RUSTFLAGS=${encoded%?} CARGO_TARGET_DIR=$target/$1 \
             cargo build --profile dist --locked --bin paxosd
         install -D -t "$target/$1/release" "$target/$1/dist/paxosd"
     else
