@@ -4,12 +4,14 @@
 #   docker build -t paxos-node:latest .
 #
 # Where there is no image registry or no crates.io:
-#   --build-arg RUST_IMAGE=…      an image with Rust and a C linker
+#   --build-arg RUST_IMAGE=…      an image with Rust and a C linker, and with Python 3 for the
+#                                 licence notices
 #   --build-arg RUNTIME_IMAGE=…   an image with the C library that the program is linked with; it
 #                                 needs no shell
 #   vendor/                       as `cargo vendor` makes it: the crates come from there
 #   dist/paxosd                   a finished program: nothing is compiled, and any image with a
 #                                 shell may be the RUST_IMAGE
+#   dist/THIRD-PARTY-NOTICES      the output of scripts/notices.py for that finished program
 #
 # For a faster program, scripts/optimize.sh builds twice, and runs a cluster in between:
 #   --build-arg OPTIMIZE=yes      rustup must be able to add llvm-tools
@@ -33,10 +35,12 @@ WORKDIR /context
 COPY . .
 RUN set -eu; \
     mkdir /dependencies /sources; \
+    [ ! -e LICENSE ] || mv LICENSE /sources/; \
     if [ -e dist/paxosd ]; then \
         mv dist /sources/; \
     else \
         mv Cargo.lock /dependencies/; \
+        install -D -t /dependencies/scripts scripts/notices.py; \
         # Cargo wants a program in each package before it builds what they depend on.
         for package in . crates/*; do \
             mkdir -p "/dependencies/$package/src"; \
@@ -60,6 +64,9 @@ ARG OPTIMIZE
 ENV AWS_LC_SYS_NO_JITTER_ENTROPY=1
 WORKDIR /build
 COPY --from=context /dependencies/ ./
+RUN if [ -e Cargo.toml ] && command -v python3; then \
+        mkdir dist && scripts/notices.py >dist/THIRD-PARTY-NOTICES; \
+    fi
 # By a profile, the dependencies too are built anew each time.
 RUN if [ -e Cargo.toml ] && [ "$OPTIMIZE" = no ]; then \
         cargo build --profile dist --locked --bin paxosd; \
@@ -70,7 +77,7 @@ COPY --from=context /sources/ ./
 RUN set -eu; \
     if [ ! -e dist/paxosd ]; then \
         find src crates/*/src -type f -exec touch {} +; \
-        mkdir dist; \
+        mkdir -p dist; \
         if [ "$OPTIMIZE" = no ]; then \
             cargo build --profile dist --locked --bin paxosd; \
             scripts/strip.sh target/dist/paxosd dist/paxosd; \
@@ -82,7 +89,13 @@ RUN set -eu; \
     fi; \
     install -D -m 0755 dist/paxosd /image/usr/local/bin/paxosd; \
     ln -s paxosd /image/usr/local/bin/etcd; \
-    install -d -m 0755 /image/etc/paxosd /image/var/lib; \
+    install -d -m 0755 /image/etc/paxosd /image/var/lib /image/usr/share/doc/paxosd; \
+    [ ! -e LICENSE ] || install -m 0644 LICENSE /image/usr/share/doc/paxosd/copyright; \
+    if [ -e dist/THIRD-PARTY-NOTICES ]; then \
+        install -m 0644 dist/THIRD-PARTY-NOTICES /image/usr/share/doc/paxosd/; \
+    else \
+        echo 'warning: this image has no licence notices; see the top of the Dockerfile' >&2; \
+    fi; \
     mkdir /data
 
 FROM ${ETCD_IMAGE:-context} AS etcd-source
@@ -111,7 +124,7 @@ LABEL org.opencontainers.image.title="paxosd-etcd" \
     org.opencontainers.image.licenses="MIT AND Apache-2.0"
 USER 0
 COPY --from=etcd-tools /image/ /
-COPY --from=build /image/usr/local/bin/ /usr/local/bin/
+COPY --from=build /image/usr/ /usr/
 WORKDIR /var/lib/etcd
 EXPOSE 2379 2380
 CMD ["/usr/local/bin/etcd"]

@@ -13,12 +13,13 @@ Builds into dist/; without a word, both:
   deb       paxosd_VERSION_ARCHITECTURE.deb, for Debian and Ubuntu
   archive   paxosd-VERSION-linux-ARCHITECTURE.tar.gz, whose program needs no libraries
 
-Needs Rust and a C compiler; the package also dpkg-deb and dpkg-shlibdeps (Debian: apt-get install
-dpkg-dev); the archive also musl-gcc (Debian: apt-get install musl-tools) and the Rust target
-ARCHITECTURE-unknown-linux-musl, which rustup adds.
+Both need Rust, a C compiler and Python 3. The package also needs dpkg-deb and dpkg-shlibdeps
+(Debian: apt-get install dpkg-dev). The archive also needs musl-gcc (Debian: apt-get install
+musl-tools) and the Rust target ARCHITECTURE-unknown-linux-musl, which rustup adds.
 
 Environment:
   PAXOSD_BIN         a finished program for the package; without it, scripts/optimize.sh builds one
+  MUSL_LICENCE       musl's copyright file, for the archive; default the one in /usr/share
   CARGO_TARGET_DIR   where Cargo builds; default target
 TEXT
 }
@@ -63,6 +64,7 @@ texts() {
 deb() {
     local root=$work/debian/paxosd program=${PAXOSD_BIN:-} architecture needs
     command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install dpkg-dev"
+    scripts/notices.py >"$work/THIRD-PARTY-NOTICES"
     if [[ -z $program ]]; then
         scripts/optimize.sh
         program=$target/optimized/release/paxosd
@@ -76,7 +78,7 @@ deb() {
     install -D -m 0644 -t "$root/usr/share/doc/paxosd/examples" config/{cluster,three}.yaml \
         k8s/monitoring/{alerts.yaml,dashboard.json}
     install -D -m 0644 LICENSE "$root/usr/share/doc/paxosd/copyright"
-    install -D -m 0644 -t "$root/usr/share/doc/paxosd" CHANGELOG.md
+    install -D -m 0644 -t "$root/usr/share/doc/paxosd" CHANGELOG.md "$work/THIRD-PARTY-NOTICES"
     install -D -m 0644 -t "$root/usr/share/man/man1" "$work"/man/*
     gzip -9n "$root/usr/share/doc/paxosd/CHANGELOG.md" "$root"/usr/share/man/man1/*
     local share=$root/usr/share
@@ -109,26 +111,41 @@ TEXT
     dpkg-deb --build --root-owner-group -Zxz "$root" dist
 }
 
+# Prints the path of the licence of musl, which the static program contains.
+find_musl_licence() {
+    local file
+    for file in /usr/share/{doc,licenses}/musl*/{copyright,COPYRIGHT}; do
+        [[ -f $file ]] || continue
+        printf '%s\n' "$file"
+        return
+    done
+    fail "musl's copyright file is missing; put its path into MUSL_LICENCE"
+}
+
 archive() {
-    local architecture name
+    local architecture name musl_licence
     architecture=$(rustc -vV | sed -n 's/^host: \([^-]*\)-.*/\1/p')
     name=paxosd-$version-linux-$architecture
     command -v musl-gcc >/dev/null || fail "musl-gcc is missing; Debian has it in musl-tools"
     rustup target add "$architecture-unknown-linux-musl" ||
         fail "Rust cannot build static programs here: its target for musl is missing"
+    musl_licence=${MUSL_LICENCE:-$(find_musl_licence)}
+    scripts/notices.py --target "$architecture-unknown-linux-musl" --musl-licence "$musl_licence" \
+        >"$work/THIRD-PARTY-NOTICES"
     cargo build --profile dist --locked --bin paxosd --target "$architecture-unknown-linux-musl"
     local program=$target/$architecture-unknown-linux-musl/dist/paxosd
     texts "$program"
 
     mkdir "$work/$name"
-    cp -r "$program" "$work"/{man,completions} packaging/{cluster.yaml,*.service} \
-        k8s/monitoring/{alerts.yaml,dashboard.json} \
+    cp -r "$program" "$work"/{man,completions,THIRD-PARTY-NOTICES} \
+        packaging/{cluster.yaml,*.service} k8s/monitoring/{alerts.yaml,dashboard.json} \
         LICENSE CHANGELOG.md "$work/$name"
     tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mode=go=rX \
         --mtime="@$SOURCE_DATE_EPOCH" -c "$name" | gzip -9n >"dist/$name.tar.gz"
     printf 'package.sh: built dist/%s.tar.gz\n' "$name"
 }
 
+command -v python3 >/dev/null || fail "python3 is missing; it collects the licence notices"
 mkdir -p dist
 for kind in "${kinds[@]}"; do
     "$kind"

@@ -19,8 +19,11 @@ mkdir dist/release
 mv dist/paxosd_"${version/-/\~}"_*.deb dist/paxosd-"$version"-linux-*.tar.gz dist/release/
 
 # The image takes the program of the package. Left there, it would get into later images too.
-trap 'rm -f dist/paxosd' EXIT
-scripts/strip.sh "${CARGO_TARGET_DIR:-target}/optimized/release/paxosd" dist/paxosd
+work=$(mktemp -d)
+trap 'rm -rf -- "$work" dist/{paxosd,THIRD-PARTY-NOTICES}' EXIT
+dpkg-deb --extract dist/release/*.deb "$work"
+scripts/strip.sh "$work/usr/bin/paxosd" dist/paxosd
+cp "$work/usr/share/doc/paxosd/THIRD-PARTY-NOTICES" dist/
 docker build --tag "paxos-node:$version" .
 docker save "paxos-node:$version" | gzip -n >"dist/release/paxosd-$version-image.tar.gz"
 

@@ -2,7 +2,8 @@
 # Builds the image in this machine's Docker, brings it to the cluster, and runs the paxosd in it.
 
 # What .dockerignore lets into a build. Cargo.lock stands for vendor/ and for the other crates.
-sources=(Dockerfile Cargo.{toml,lock} src scripts/{optimize,strip}.sh dist/paxosd
+sources=(Dockerfile Cargo.{toml,lock} LICENSE src scripts/{notices.py,optimize.sh,strip.sh}
+    dist/{paxosd,THIRD-PARTY-NOTICES}
     crates/{core,client,config,storage,etcd,http,survey,kubernetes,node,api,cli}/{Cargo.toml,src})
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4

@@ -2,23 +2,9 @@
 # Tests the scripts that build the files of a release. Nothing is compiled with Cargo: a small C
 # program stands in for paxosd. tests/package tests the real package, and publishing to a registry.
 
-setup() {
-    # The space is there because the scripts must work in such a path.
-    export COPY="$BATS_TEST_TMPDIR/a copy" CALLS=$BATS_TEST_TMPDIR/calls
-    mkdir -p "$COPY" "$BATS_TEST_TMPDIR/bin"
-    cp -r "$ROOT"/{.ci,scripts,packaging,config,k8s,Cargo.toml,CHANGELOG.md,LICENSE} "$COPY/"
-    PATH=$BATS_TEST_TMPDIR/bin:$PATH
-    unset CARGO_TARGET_DIR CARGO_ENCODED_RUSTFLAGS
-    cd "$COPY" || return
-}
+load release
 
-# fake COMMAND: replaces the command with the script on the standard input. $CALLS records its calls.
-fake() {
-    # shellcheck disable=SC2016 # The script expands these.
-    printf '%s\n' '#!/usr/bin/env bash' 'set -eu' 'echo "${0##*/} $*" >>"$CALLS"' "$(cat)" \
-        >"$BATS_TEST_TMPDIR/bin/$1"
-    chmod +x "$BATS_TEST_TMPDIR/bin/$1"
-}
+setup() { in_a_copy "$BATS_TEST_TMPDIR"; }
 
 @test "optimize.sh passes a path with a space to the compiler as one flag" {
     install -D /bin/true sysroot/lib/rustlib/host/bin/llvm-profdata
@@ -39,4 +25,43 @@ SCRIPT
     diff flags <(printf '%s\n' -C target-cpu=native "$counts")
     RUSTFLAGS='' run scripts/optimize.sh
     diff flags <(printf '%s\n' "$counts")
+}
+
+@test "the notices list the linked crates, and say where the source of imbl is" {
+    "$ROOT/scripts/notices.py" >notices
+    version=$(sed -n '/^name = "imbl"$/{n;s/.*"\(.*\)"/\1/p}' "$ROOT/Cargo.lock")
+    entry=$(grep -A6 -xF "imbl $version" notices)
+    [[ $entry == *'Licence: MPL-2.0'*'Source: https://'*'source code of this library'* ]]
+    number=$(sed -n 's/^  Texts: //p' <<<"$entry")
+    grep -A3 -x "Text $number" notices | grep 'Mozilla Public License Version 2.0'
+    # kube has no licence file, and mimalloc's C library has its own in a subdirectory.
+    grep -A2 '^kube [0-9]' notices | grep '^  Texts: [0-9]'
+    grep 'Microsoft Corporation, Daan Leijen' notices
+    run grep -E '^(criterion|proptest|serde_derive|cc|paxosd-core) [0-9]' notices
+    [[ $status -eq 1 ]]
+}
+
+@test "the notices are refused if a crate's licence text or MPL source is unknown" {
+    mkdir crate
+    fake cargo <<'SCRIPT'
+[[ $1 == metadata ]] || exec echo 'bare v1.0.0'
+jq -n '{workspace_members: [], packages: [{id: "bare", name: "bare", version: "1.0.0",
+    license: "MPL-2.0", license_file: null, repository: null, homepage: null,
+    manifest_path: "crate/Cargo.toml"}]}'
+SCRIPT
+    run scripts/notices.py
+    [[ $status -eq 1 && $output == *'bare 1.0.0 (MPL-2.0) has no licence file' ]]
+    echo text >crate/LICENSE
+    run scripts/notices.py
+    [[ $status -eq 1 && $output == *'names no repository' ]]
+}
+
+@test "the package and the archive have the notices" {
+    with_small_program 1.2.3
+    scripts/package.sh
+    dpkg-deb --extract dist/paxosd_1.2.3_*.deb package
+    grep '^imbl ' package/usr/share/doc/paxosd/THIRD-PARTY-NOTICES
+    tar -xzf dist/paxosd-1.2.3-linux-*.tar.gz
+    grep '^imbl ' paxosd-1.2.3-linux-*/THIRD-PARTY-NOTICES
+    grep 'the copyright of musl' paxosd-1.2.3-linux-*/THIRD-PARTY-NOTICES
 }
