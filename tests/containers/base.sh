@@ -5,7 +5,7 @@
 #                     rust:1-bookworm, as its build stage compiles nothing where a finished binary
 #                     is given
 #   paxosd-test-bare  has the libraries that paxosd is linked with and nothing else, no shell
-#                     either; stands in for gcr.io/distroless/cc-debian12:nonroot
+#                     either; stands in for the Dockerfile's RUNTIME_IMAGE
 # Where both are there already, nothing is done. Takes about a minute and a half.
 set -euo pipefail
 
