@@ -19,6 +19,7 @@ musl-tools) and the Rust target ARCHITECTURE-unknown-linux-musl, which rustup ad
 
 Environment:
   PAXOSD_BIN         a finished program for the package; without it, scripts/optimize.sh builds one
+  PACKAGE_MAINTAINER the package's maintainer, as NAME <ADDRESS>; default the user of Git
   MUSL_LICENCE       musl's copyright file, for the archive; default the one in /usr/share
   CARGO_TARGET_DIR   where Cargo builds; default target
 TEXT
@@ -61,8 +62,25 @@ texts() {
     done
 }
 
+# Prints the maintainer of the package. dpkg installs a package whose maintainer has no address, but
+# Debian's policy requires an address.
+find_maintainer() {
+    local name address pattern='^[^<>[:cntrl:]]+ <[^<>@[:space:]]+@[^<>@[:space:]]+>$'
+    if [[ -n ${PACKAGE_MAINTAINER:-} ]]; then
+        [[ $PACKAGE_MAINTAINER =~ $pattern ]] ||
+            fail "PACKAGE_MAINTAINER must have the form NAME <ADDRESS>"
+        printf '%s\n' "$PACKAGE_MAINTAINER"
+    elif name=$(git config user.name 2>/dev/null) && address=$(git config user.email); then
+        printf '%s <%s>\n' "$name" "$address"
+    else
+        printf 'package.sh: warning: the maintainer has no address; set PACKAGE_MAINTAINER\n' >&2
+        printf 'The paxosd authors\n'
+    fi
+}
+
 deb() {
-    local root=$work/debian/paxosd program=${PAXOSD_BIN:-} architecture needs
+    local root=$work/debian/paxosd program=${PAXOSD_BIN:-} architecture maintainer needs
+    maintainer=$(find_maintainer)
     command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install dpkg-dev"
     scripts/notices.py >"$work/THIRD-PARTY-NOTICES"
     if [[ -z $program ]]; then
@@ -97,7 +115,7 @@ deb() {
 Package: paxosd
 Version: ${version/-/\~}
 Architecture: $architecture
-Maintainer: The paxosd authors
+Maintainer: $maintainer
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f 1)
 Depends: passwd, ${needs#shlibs:Depends=}
 Recommends: ca-certificates

@@ -65,3 +65,20 @@ SCRIPT
     grep '^imbl ' paxosd-1.2.3-linux-*/THIRD-PARTY-NOTICES
     grep 'the copyright of musl' paxosd-1.2.3-linux-*/THIRD-PARTY-NOTICES
 }
+
+@test "the package names the maintainer from PACKAGE_MAINTAINER, or else from Git" {
+    with_small_program 1.2.3
+    export GIT_CONFIG_GLOBAL=$COPY/gitconfig GIT_CONFIG_NOSYSTEM=1
+    maintainer() { dpkg-deb --field dist/paxosd_1.2.3_*.deb Maintainer; }
+
+    run scripts/package.sh deb
+    [[ $status -eq 0 && $output == *'set PACKAGE_MAINTAINER'* ]]
+    git config --global user.name 'From Git'
+    git config --global user.email git@example.com
+    scripts/package.sh deb
+    [[ $(maintainer) == 'From Git <git@example.com>' ]]
+    PACKAGE_MAINTAINER='Given <given@example.com>' scripts/package.sh deb
+    [[ $(maintainer) == 'Given <given@example.com>' ]]
+    PACKAGE_MAINTAINER='No Address' run scripts/package.sh deb
+    [[ $status -eq 1 && $output == *'NAME <ADDRESS>'* ]]
+}
