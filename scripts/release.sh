@@ -16,7 +16,10 @@ fi
 rm -rf dist/release
 scripts/package.sh
 mkdir dist/release
-mv dist/paxosd_"${version/-/\~}"_*.deb dist/paxosd-"$version"-linux-*.tar.gz dist/release/
+architecture=$(dpkg --print-architecture)
+# GitHub replaces a tilde in the name of a file, and SHA256SUMS would then name a missing file.
+mv "dist/paxosd_${version/-/\~}_$architecture.deb" "dist/release/paxosd_${version}_$architecture.deb"
+mv dist/paxosd-"$version"-linux-*.tar.gz dist/release/
 
 # The image takes the program of the package. Left there, it would get into later images too.
 work=$(mktemp -d)

@@ -82,3 +82,27 @@ SCRIPT
     PACKAGE_MAINTAINER='No Address' run scripts/package.sh deb
     [[ $status -eq 1 && $output == *'NAME <ADDRESS>'* ]]
 }
+
+# with_fake_docker ARCHITECTURE: imitates Docker and dpkg on a machine of this architecture.
+with_fake_docker() {
+    export ARCHITECTURE=$1 DPKG=${DPKG:-$(command -v dpkg)}
+    fake docker <<'SCRIPT'
+[[ $1 != build ]] || grep -q '^imbl ' dist/THIRD-PARTY-NOTICES
+SCRIPT
+    fake dpkg <<'SCRIPT'
+if [[ $1 == --print-architecture ]]; then echo "$ARCHITECTURE"; else exec "$DPKG" "$@"; fi
+SCRIPT
+}
+
+@test "the checksums of a release candidate hold after GitHub has renamed its files" {
+    with_small_program 1.2.3-rc.1
+    with_fake_docker amd64
+    scripts/release.sh v1.2.3-rc.1
+    mkdir downloads
+    for file in dist/release/*; do
+        name=${file##*/}
+        cp "$file" "downloads/${name//[^A-Za-z0-9._-]/.}"
+    done
+    (cd downloads && sha256sum --check SHA256SUMS)
+    [[ $(dpkg-deb --field downloads/*.deb Version) == '1.2.3~rc.1' ]]
+}
