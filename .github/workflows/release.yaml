@@ -1,4 +1,5 @@
-# Turns a tag such as v0.5.0 into a draft release. All its steps are in .ci/release.
+# Turns a tag such as v0.5.0 into a draft release, and pushes its images and its chart. All its steps
+# are in .ci/release. CONTRIBUTING.md lists the variables that the repository must set.
 name: release
 
 on:
@@ -12,15 +13,50 @@ jobs:
   gate:
     uses: ./.github/workflows/gate.yaml
 
-  release:
-    needs: gate
-    runs-on: ubuntu-22.04 # The package then runs with the C library of Debian 12.
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.95.0 # As in the gate.
+      - run: .ci/release check "$GITHUB_REF_NAME"
+
+  # The optimised build runs paxosd under load, so each architecture needs a runner of its own. The
+  # compiler and the C library come from a container, and not from the runner.
+  build:
+    needs: [gate, check]
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/release build "$GITHUB_REF_NAME"
+        env:
+          PACKAGE_MAINTAINER: ${{ vars.PACKAGE_MAINTAINER }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-${{ runner.arch }}
+          path: dist/release/paxosd* # The next job writes one SHA256SUMS for all files.
+          if-no-files-found: error
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
     permissions:
       contents: write
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95.0 # As in the gate.
-      - run: .ci/release "$GITHUB_REF_NAME"
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-*
+          merge-multiple: true
+          path: dist/release
+      - run: .ci/release publish "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}
+          REGISTRY: ${{ vars.REGISTRY }}
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}

@@ -9,7 +9,7 @@ in_a_copy() {
     cp -r "$ROOT"/{.ci,.dockerignore,scripts,packaging,config,k8s} \
         "$ROOT"/{Cargo.toml,CHANGELOG.md,Dockerfile,LICENSE} "$COPY/"
     PATH=$FAKES:$PATH
-    unset CARGO_TARGET_DIR CARGO_ENCODED_RUSTFLAGS PACKAGE_MAINTAINER REGISTRY
+    unset CARGO_TARGET_DIR CARGO_ENCODED_RUSTFLAGS PACKAGE_{IMAGE,MAINTAINER} REGISTRY
     cd "$COPY" || return
 }
 
@@ -45,7 +45,9 @@ C
     fake musl-gcc </dev/null
     fake rustup </dev/null
     fake cargo <<'SCRIPT'
-[[ $1 == build ]] || { cd "$ROOT" && exec "$CARGO" "$@"; }
-install -D "$PAXOSD_BIN" "target/${*: -1}/dist/paxosd"
+case $1 in
+    tree | metadata) cd "$ROOT" && exec "$CARGO" "$@" ;;
+    build) install -D "$PAXOSD_BIN" "target/${*: -1}/dist/paxosd" ;;
+esac
 SCRIPT
 }

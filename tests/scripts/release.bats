@@ -88,7 +88,10 @@ with_fake_docker() {
     export ARCHITECTURE=$1 DPKG=${DPKG:-$(command -v dpkg)}
     fake docker <<'SCRIPT'
 [[ $1 != build ]] || grep -q '^imbl ' dist/THIRD-PARTY-NOTICES
+# The container has the repository as its working directory.
+[[ $* != *scripts/package.sh ]] || scripts/package.sh
 SCRIPT
+    fake gh </dev/null
     fake dpkg <<'SCRIPT'
 if [[ $1 == --print-architecture ]]; then echo "$ARCHITECTURE"; else exec "$DPKG" "$@"; fi
 SCRIPT
@@ -105,4 +108,59 @@ SCRIPT
     done
     (cd downloads && sha256sum --check SHA256SUMS)
     [[ $(dpkg-deb --field downloads/*.deb Version) == '1.2.3~rc.1' ]]
+}
+
+@test "the workflow's steps make one draft with the files of both architectures" {
+    with_small_program 1.2.3
+    mkdir artifacts
+    for architecture in amd64 arm64; do
+        with_fake_docker "$architecture"
+        .ci/release build v1.2.3
+        mv dist/release/paxosd* artifacts/
+        [[ ! -e dist/paxosd && ! -e dist/THIRD-PARTY-NOTICES ]]
+    done
+    rm -r dist/*
+    mv artifacts dist/release
+    run .ci/release publish v1.2.3
+    [[ $status -eq 0 && $output == *'REGISTRY is not set'* ]]
+
+    draft=$(grep '^gh release create v1.2.3 --draft ' "$CALLS")
+    [[ $draft == *SHA256SUMS* && $draft != *--prerelease* ]]
+    for file in paxosd_1.2.3_{amd64,arm64}.deb paxosd-1.2.3-image{,-arm64}.tar.gz; do
+        [[ $draft == *"$file"* ]]
+        grep -F "$file" dist/release/SHA256SUMS
+    done
+    grep 'image.tar.gz *# amd64$' dist/notes.md
+    grep 'image-arm64.tar.gz *# arm64$' dist/notes.md
+    [[ $(<dist/notes.md) != *'docker pull'* ]]
+}
+
+@test ".ci/release with only a tag runs all steps, and compiles with the gate's Rust on Debian 12" {
+    with_small_program 1.2.3-rc.1
+    with_fake_docker amd64
+    .ci/release v1.2.3-rc.1
+    rust=$(sed -n 's/.*rustup default \([0-9.]*\).*/\1/p' "$ROOT/.github/workflows/gate.yaml")
+    [[ $(<"$CALLS") == *'cargo deny check'*" rust:$rust-bookworm "*'gh release '*--prerelease* ]]
+}
+
+@test "a package that needs a newer C library than Ubuntu 22.04 has is not released" {
+    with_small_program 1.2.3
+    with_fake_docker amd64
+    fake dpkg-shlibdeps <<<"echo 'shlibs:Depends=libc6 (>= 2.36), libgcc-s1 (>= 4.2)'"
+    run .ci/release build v1.2.3
+    [[ $status -eq 1 && $output == *'needs glibc 2.36'* && ! -e dist/release ]]
+}
+
+@test "publish.sh pushes nothing after a wrong tag or registry, or without images" {
+    with_small_program 1.2.3
+    fake docker </dev/null
+    fake helm </dev/null
+    run scripts/publish.sh v1.2.4 127.0.0.1:1/team
+    [[ $status -eq 1 && $output == *'Cargo.toml has version 1.2.3'* ]]
+    for registry in '' team https://127.0.0.1:1 127.0.0.1:1/Team; do
+        run scripts/publish.sh v1.2.3 "$registry"
+        [[ $status -eq 1 && $output == *'HOST or HOST/PATH'* ]]
+    done
+    run scripts/publish.sh v1.2.3 127.0.0.1:1/team
+    [[ $status -eq 1 && $output == *'has no image'* && ! -e $CALLS ]]
 }
