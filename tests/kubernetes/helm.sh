@@ -103,6 +103,22 @@ correct_mistakes() {
     kubectl delete pvc -l app.kubernetes.io/instance=typo
 }
 
+# The default image of a published chart has the chart's version, so an upgrade may change that image.
+follow_the_default_tag() {
+    local version
+    for version in 1 2; do
+        cp -r k8s/chart "chart$version"
+        sed -i "s/tag: latest}/tag: v$version}/" "chart$version/templates/_helpers.tpl"
+    done
+    helm install versions chart1 --set image.pullPolicy=Never --no-hooks
+    output=$(helm upgrade versions chart2 --dry-run=server --set image.pullPolicy=Never)
+    expect 'image: "paxos-node:v2"'
+    helm upgrade versions chart1 --reuse-values --set image.tag=v1 --no-hooks
+    refused 'drops image.tag=v1:' helm upgrade versions chart2 --dry-run=server --set machines=3
+    uninstall versions
+    kubectl delete pvc -l app.kubernetes.io/instance=versions
+}
+
 # The colon of a digest does not separate the repository from the tag.
 refuse_a_forgotten_digest() {
     local tag
@@ -292,6 +308,7 @@ check_the_writes() {
 start_kubernetes
 correct_mistakes
 refuse_a_forgotten_digest
+follow_the_default_tag
 try_a_plain_cluster
 scheme=http upgrade_the_released_chart
 install_with_secrets

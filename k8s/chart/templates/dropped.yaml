@@ -28,7 +28,10 @@ refuses it if a value that it does not name would change what runs. It makes no 
     {{- $image := (first .spec.template.spec.containers).image }}
     {{- /* A tag may be followed by a digest, which has a colon too. */}}
     {{- $tag := regexFind ":[^:/@]+(@.*)?$" $image | trimPrefix ":" }}
-    {{- $_ := set $now "image.tag" $tag }}
+    {{- /* A published chart's default tag is its version. Nobody has asked to keep such a tag. */}}
+    {{- if ne (dig "metadata" "annotations" "paxosd-default-tag" "false" .) "true" }}
+      {{- $_ := set $now "image.tag" $tag }}
+    {{- end }}
     {{- $_ := set $now "image.repository" (trimSuffix (print ":" $tag) $image) }}
     {{- $_ := set $now "monitoring.enabled" (dig "metadata" "annotations" "paxosd-monitoring" "false" .) }}
   {{- end }}
