@@ -164,3 +164,15 @@ SCRIPT
     run scripts/publish.sh v1.2.3 127.0.0.1:1/team
     [[ $status -eq 1 && $output == *'has no image'* && ! -e $CALLS ]]
 }
+
+@test "the archiver's unit encrypts, unless archive.env says otherwise" {
+    unit=packaging/paxosd-archive.service
+    fake paxosd </dev/null
+    # start VARIABLES: runs the unit's command. As in systemd, archive.env overrides the unit.
+    start() {
+        sh -c "$(sed -n 's/^Environment=//p' "$unit"); $1; $(sed -n 's|^ExecStart=/usr/bin/||p' "$unit")"
+        tail -n 1 "$CALLS"
+    }
+    [[ $(start ARCHIVE=/a) == 'paxosd archive run /a --key-file'?/etc/paxosd/archive.key ]]
+    [[ $(start 'ARCHIVE=/a ENCRYPTION=--no-encryption') == 'paxosd archive run /a --no-encryption' ]]
+}
