@@ -73,7 +73,7 @@ write_image() {
 }
 
 start_registry
-export DOCKER_CONFIG=$work/docker HELM_{CONFIG,CACHE}_HOME=$work/helm
+export DOCKER_CONFIG=$work/docker HELM_CONFIG_HOME=$work/helm HELM_CACHE_HOME=$work/helm
 in_a_copy "$work"
 with_small_program "$version"
 # `docker manifest push` never uses TLS on the loopback, so this registry has none. These wrappers add
