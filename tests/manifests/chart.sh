@@ -78,7 +78,9 @@ objects=$("$helm" template parent "$rendered/shop" --kube-version 1.29.0 \
 # values.yaml shows the true defaults of the values that it leaves unset, and they have no other effect.
 sed -E 's/^( *)# ([a-z]+: [A-Za-z0-9-]+)$/\1\2/' k8s/chart/values.yaml >"$rendered/defaults.yaml"
 ! cmp -s k8s/chart/values.yaml "$rendered/defaults.yaml" || die 'values.yaml leaves no value unset'
-[[ $(render) == "$(render --values "$rendered/defaults.yaml")" ]] || die 'values.yaml shows a wrong default'
+# One annotation records whether the user has set the image's tag, so that line must differ.
+[[ $(render | grep -v paxosd-default-tag) == "$(render --values "$rendered/defaults.yaml" | grep -v paxosd-default-tag)" ]] ||
+    die 'values.yaml shows a wrong default'
 
 while read -r setting default _; do
     grep -qE "\"${setting%:}\" \"?$default\"?\)" k8s/chart/templates/_fixed.tpl ||
