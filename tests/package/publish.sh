@@ -33,7 +33,8 @@ fail() {
 
 # Unpacks the registry instead of installing it, because the package would start a service.
 start_registry() {
-    (cd "$work" && apt-get download -qq docker-registry 2>/dev/null)
+    apt-cache show docker-registry &>/dev/null || apt-get update -q
+    (cd "$work" && apt-get download -q docker-registry)
     dpkg-deb --extract "$work"/docker-registry_*.deb "$work/registry"
     # shellcheck disable=SC2016 # This is the bcrypt hash of the password "test-secret".
     printf 'tester:%s\n' '$2b$04$abcdefghijklmnopqrstuuJWEtnDvZqoBF8SQxzfeB.9m.INtpuwK' >"$work/users"
