@@ -28,6 +28,9 @@ const SORT_KEY_BYTES: usize = size_of::<u128>();
 pub(super) struct BlockBuilder {
     postings: Vec<u8>,
     previous_name: Vec<u8>,
+    /// The [`sort_key`] of `previous_name`. Computing it again would stall the processor, because
+    /// that name has only just been written.
+    previous_key: u128,
 }
 
 /// Reads the postings of one block in order.
@@ -54,7 +57,9 @@ impl BlockBuilder {
     }
 
     pub(super) fn push(&mut self, name: &[u8], position: u64) {
-        let shared = shared_length(&self.previous_name, name);
+        let key = sort_key(name);
+        let shared = self.shared_length(name, key);
+        self.previous_key = key;
         let (_, rest) = name.split_at(shared);
         for length in [shared, rest.len()] {
             match u8::try_from(length) {
@@ -67,6 +72,16 @@ impl BlockBuilder {
         encode_varint(position, &mut self.postings);
         self.previous_name.truncate(shared);
         self.previous_name.extend_from_slice(rest);
+    }
+
+    /// Returns how many leading bytes `name`, whose [`sort_key`] is `key`, shares with the previous
+    /// name.
+    fn shared_length(&self, name: &[u8], key: u128) -> usize {
+        if key == self.previous_key {
+            return self.previous_name.iter().zip(name).take_while(|(a, b)| a == b).count();
+        }
+        let equal_bytes = usize::try_from((key ^ self.previous_key).leading_zeros() / 8);
+        equal_bytes.unwrap_or(0).min(name.len()).min(self.previous_name.len())
     }
 
     /// Returns the finished block, and empties the builder. `seed` identifies the place of the
@@ -133,20 +148,6 @@ pub(super) fn sort_key(name: &[u8]) -> u128 {
     u128::from_be_bytes(bytes)
 }
 
-/// Returns the number of bytes with which both names begin.
-fn shared_length(a: &[u8], b: &[u8]) -> usize {
-    let mut shared = 0;
-    for (a, b) in a.chunks(SORT_KEY_BYTES).zip(b.chunks(SORT_KEY_BYTES)) {
-        let equal_bits = (sort_key(a) ^ sort_key(b)).leading_zeros();
-        let equal_bytes = usize::try_from(equal_bits / 8).unwrap_or(0);
-        shared += equal_bytes.min(a.len()).min(b.len());
-        if equal_bytes < SORT_KEY_BYTES {
-            break;
-        }
-    }
-    shared
-}
-
 pub(super) fn read_number(input: &mut &[u8]) -> io::Result<u64> {
     decode_varint(input).map_err(|_| damaged())
 }
@@ -185,7 +186,9 @@ mod tests {
         ) {
             let [a, b] = endings.map(|ending| [&prefix[..], &ending].concat());
             let expected = a.iter().zip(&b).take_while(|(a, b)| a == b).count();
-            prop_assert_eq!(shared_length(&a, &b), expected);
+            let mut builder = BlockBuilder::default();
+            builder.push(&a, 0);
+            prop_assert_eq!(builder.shared_length(&b, sort_key(&b)), expected);
         }
     }
 }

@@ -104,7 +104,7 @@ impl Catalog {
         }
         let range = self.first_range_to_scan(list)?;
         if self.recent.range.is_empty() {
-            self.recent = Arc::new(Recent::starting_at(range.start));
+            self.restart_recent_at(range.start);
         } else if self.recent.range.end != range.start {
             return Some(Job::Write(self.recent.clone()));
         }
@@ -145,7 +145,7 @@ impl Catalog {
     pub fn insert(&mut self, run: Run) -> Vec<Arc<Run>> {
         let range = run.range();
         if self.recent.range == range {
-            self.recent = Arc::default();
+            self.restart_recent_at(Index::ZERO);
         }
         let replaced: Vec<_> = self.runs.range(range.clone()).map(|(_, run)| run.clone()).collect();
         self.runs.retain(|start, _| !range.contains(start));
@@ -220,6 +220,12 @@ impl Catalog {
             }
         }
         position
+    }
+
+    /// Empties the part in memory. It keeps its buffers, unless a reader still uses the part.
+    fn restart_recent_at(&mut self, index: Index) {
+        let old = Arc::into_inner(std::mem::take(&mut self.recent)).unwrap_or_default();
+        self.recent = Arc::new(old.restarted_at(index));
     }
 
     fn part_at(&self, index: Index) -> Option<Part> {

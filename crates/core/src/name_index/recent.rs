@@ -31,8 +31,12 @@ pub struct Recent {
 }
 
 impl Recent {
-    pub(super) fn starting_at(index: Index) -> Self {
-        Self { range: index..index, ..Self::default() }
+    /// Returns an empty part that begins at `index`, and reuses the buffers of this part.
+    pub(super) fn restarted_at(self, index: Index) -> Self {
+        let Self { mut names, mut events, .. } = self;
+        names.clear();
+        events.clear();
+        Self { range: index..index, names, events, ..Self::default() }
     }
 
     /// Returns the indices that this part covers.
@@ -145,7 +149,7 @@ mod tests {
             shapes in vec((0..30_usize, vec(0..2_u8, 1..4)), 0..80),
         ) {
             // The names share long beginnings, repeat, and end in zeros.
-            let mut recent = Recent::starting_at(Index::FIRST);
+            let mut recent = Recent::default();
             for (length, ending) in shapes {
                 let name = [vec![1; length], ending].concat();
                 recent.push(Some(&name), 1, 1, &Limits::default());

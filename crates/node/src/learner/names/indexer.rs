@@ -305,13 +305,20 @@ impl EntryVisitor for Step {
 
 /// Adds the values of `entries` that lie in `range`. Returns whether it has added any.
 fn add_entries(index: &NameIndex, entries: &[StoredEntry], range: &Range<Index>) -> bool {
-    let values = entries.iter().flat_map(|entry| entry.stored_in(range.start, range.end));
     let catalog = &mut index.state.lock().catalog;
-    let added = values.take_while(|value| {
-        let name = Named::split(&value.value).map(|(name, _)| name);
-        catalog.add(value.index, name, value.at_ms, value.value.len())
-    });
-    added.count() > 0
+    let mut has_added = false;
+    for entry in entries {
+        // Drop the values of an entry together. Dropping a value is an atomic operation, which
+        // would otherwise wait each time until the name before it has reached the cache.
+        for value in &entry.stored_in(range.start, range.end) {
+            let name = Named::split(&value.value).map(|(name, _)| name);
+            if !catalog.add(value.index, name, value.at_ms, value.value.len()) {
+                return has_added;
+            }
+            has_added = true;
+        }
+    }
+    has_added
 }
 
 /// Merges `runs` into one new run. If one of them is unreadable, discards it and returns `None`.
