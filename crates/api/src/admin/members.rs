@@ -437,8 +437,8 @@ impl MembersService {
         Problem::unavailable("The members have not changed", Duration::from_secs(1))
             .detail(format!("these acceptors do not answer: {silent}"))
             .hint(
-                "start them, or leave them out. `paxosd init HOST --replace NAME` replaces a lost \
-                 machine",
+                "start them, or leave them out. If you have the directory `paxosd-cluster`, \
+                 `paxosd init HOST --replace NAME` replaces a lost machine",
             )
     }
 

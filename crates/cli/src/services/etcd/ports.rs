@@ -122,8 +122,8 @@ fn translate_peer_auth_flags(
     if key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
         flags.add_warning(
             "the peer port has no CA and no secret token, so anyone who reaches it has all \
-             permissions. Set --initial-cluster-token to the output of `paxosd token`, the same \
-             on all members",
+             permissions. Before the first start, give all members one secret from `paxosd token` \
+             as --initial-cluster-token. Later, replace the key in node.key on all members instead",
         );
     }
     document.set("api", "node_key_file", dir.node_key_file());
