@@ -75,6 +75,15 @@ ctl() {
         --cert "$pki/apiserver-etcd-client.crt" --key "$pki/apiserver-etcd-client.key" "$@"
 }
 
+# is_busiest FOLDER: succeeds if `paxosd top` puts this folder first.
+is_busiest() {
+    local pki=cp1/etc/kubernetes/pki
+    PAXOSD_CA_FILE=$pki/etcd/ca.crt PAXOSD_CERT_FILE=$pki/apiserver-etcd-client.crt \
+        PAXOSD_KEY_FILE=$pki/apiserver-etcd-client.key \
+        paxosd top --url https://10.55.0.1:2379 --output json >top.log
+    jq -e --arg folder "$1" '.prefixes[0].name == $folder' top.log
+}
+
 ip link set lo up
 # kubeadm looks for an address outside the loopback device.
 ip link add lan up type veth peer name wire
@@ -111,6 +120,8 @@ for ((write = 0; write < 1000; write++)); do
     sleep 0.2
 done &
 writer=$!
+soon is_busiest /registry/configmaps/
+echo "paxosd top names the busiest resource, and its caller $(jq '.callers[0].name' top.log)."
 for number in 2 3; do
     cp cp1/etc/kubernetes/pki/etcd/ca.* "cp$number/etc/kubernetes/pki/etcd"
     cp cp1/etc/kubernetes/admin.conf "cp$number/etc/kubernetes"
