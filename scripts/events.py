@@ -3,9 +3,11 @@
 
     scripts/events.py [--events 10000000]
 
-It starts one machine on 127.0.0.1, whose ports must be free, and appends events. Each name gets ten
-events, which are spread over the whole list. It needs a release build, or another program in
-PAXOSD_BIN. Run it with an older release too, to see what the index adds.
+It starts one machine with a short list on 127.0.0.1, and one with a long list on 127.0.0.2. Their
+ports must be free. Each name gets ten events, which are spread over the whole list. The reads go to
+the two machines in turn, so that a change in the computer's speed affects both alike. It needs a
+release build, or another program in PAXOSD_BIN. Run it with an older release too, to see what the
+index adds.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -28,20 +31,20 @@ EVENTS_PER_NAME = 10
 SHORT_LIST_EVENTS = 10_000
 EVENTS_PER_TRANSACTION = 100
 
-#: The reads of one measurement. They end early if they take longer than READING_S in total.
-READS = 300
+#: The reads of each list. They end early if they take longer than READING_S in total.
+READS = 2000
 READING_S = 20
 
 START_S = 60
-CONFIG = "data_dir: data\nmachines:\n  - {name: machine1, host: 127.0.0.1, number: 1}\n"
+CONFIG = "data_dir: data\nmachines:\n  - {{name: machine1, host: {host}, number: 1}}\n"
 
 
 class Machine:
     """One running machine, and a connection to it."""
 
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], host: str) -> None:
         self.process = process
-        self.connection = http.client.HTTPConnection("127.0.0.1", 6001, timeout=60)
+        self.connection = http.client.HTTPConnection(host, 6001, timeout=60)
 
     def text(self, path: str, body: object = None) -> bytes:
         """Makes a call that must succeed, and returns its body."""
@@ -81,14 +84,14 @@ class Machine:
 
 
 @contextmanager
-def running(paxosd: str) -> Iterator[Machine]:
+def running(paxosd: str, host: str) -> Iterator[Machine]:
     """Runs an empty machine, which stores events."""
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "cluster.yaml").write_text(CONFIG)
+        Path(folder, "cluster.yaml").write_text(CONFIG.format(host=host))
         command = [paxosd, "run", "--config", "cluster.yaml", "--name", "machine1"]
         process = subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL)
         try:
-            machine = Machine(process)
+            machine = Machine(process, host)
             wait_for_events(machine)
             yield machine
         finally:
@@ -138,24 +141,50 @@ def read(machine: Machine, name: str) -> tuple[float, int]:
     return took_ms, len(pages)
 
 
-def measure(paxosd: str, events: int) -> str:
-    """Returns the row of the table for a list of so many events."""
-    with running(paxosd) as machine:
-        append(machine, events)
-        cpu_us = machine.cpu_s() / events * 1e6
-        machine.warm_page_cache()
-        names = random.Random(1).choices(range(events // EVENTS_PER_NAME), k=READS)
-        deadline = time.monotonic() + READING_S
-        reads = [read(machine, name_of(it)) for it in names if time.monotonic() < deadline]
+@dataclass
+class Measurement:
+    """A machine with a list of so many events, and what was measured there."""
+
+    machine: Machine
+    events: int
+    cpu_us: float
+    #: The milliseconds and the pages of each read.
+    reads: list[tuple[float, int]] = field(default_factory=list)
+
+    def row(self) -> str:
+        """Returns the row of the table."""
         cells = [
-            f"{events:,}",
-            f"{statistics.median(took_ms for took_ms, _ in reads):.2f} ms",
-            f"{max(pages for _, pages in reads)}",
-            f"{cpu_us:.1f} us",
-            f"{machine.peak_mib():.0f} MiB",
-            f"{machine.metric('name_index_bytes') / 2**20:.0f} MiB",
+            f"{self.events:,}",
+            f"{statistics.median(took_ms for took_ms, _ in self.reads):.2f} ms",
+            f"{max(pages for _, pages in self.reads)}",
+            f"{self.cpu_us:.1f} us",
+            f"{self.machine.peak_mib():.0f} MiB",
+            f"{self.machine.metric('name_index_bytes') / 2**20:.0f} MiB",
         ]
-    return "| " + " | ".join(cells) + " |"
+        return "| " + " | ".join(cells) + " |"
+
+
+def fill(machine: Machine, events: int) -> Measurement:
+    """Appends so many events, and measures the CPU time of that."""
+    append(machine, events)
+    cpu_us = machine.cpu_s() / events * 1e6
+    machine.warm_page_cache()
+    return Measurement(machine, events, cpu_us)
+
+
+def read_in_turn(measurements: list[Measurement]) -> None:
+    """Reads the events of random names from each list."""
+    generator = random.Random(1)
+    for measurement in measurements:
+        # The machine may have closed the connection while the other list was filled.
+        measurement.machine.connection.close()
+    deadline = time.monotonic() + READING_S
+    for _ in range(READS):
+        for measurement in measurements:
+            number = generator.randrange(measurement.events // EVENTS_PER_NAME)
+            measurement.reads.append(read(measurement.machine, name_of(number)))
+        if time.monotonic() > deadline:
+            break
 
 
 def main() -> None:
@@ -165,10 +194,16 @@ def main() -> None:
     events = parser.parse_args().events
     built = Path(__file__).resolve().parent.parent / "target/release/paxosd"
     paxosd = str(Path(os.environ.get("PAXOSD_BIN", built)).resolve())
-    print("| events | read of one name | pages | CPU for each event | peak memory | index |")
-    print("|---|---|---|---|---|---|")
-    for count in (SHORT_LIST_EVENTS, events):
-        print(measure(paxosd, count), flush=True)
+    with ExitStack() as machines:
+        measurements = [
+            fill(machines.enter_context(running(paxosd, host)), count)
+            for host, count in (("127.0.0.1", SHORT_LIST_EVENTS), ("127.0.0.2", events))
+        ]
+        read_in_turn(measurements)
+        print("| events | read of one name | pages | CPU for each event | peak memory | index |")
+        print("|---|---|---|---|---|---|")
+        for measurement in measurements:
+            print(measurement.row())
 
 
 if __name__ == "__main__":
