@@ -91,9 +91,12 @@ pub fn add_spare_acceptors(document: &mut Value) {
     entries(document).splice(..0, spares);
 }
 
-/// Writes `config` as the file that a node reads.
+/// Writes `config` as the file that a node reads. The file is replaced atomically, because a node
+/// that is just starting would otherwise find it empty, and exit.
 pub fn write_config(config: &impl Schema, path: &Path) {
-    fs::write(path, text_of(config)).unwrap();
+    let draft = path.with_extension("draft");
+    fs::write(&draft, text_of(config)).unwrap();
+    fs::rename(draft, path).unwrap();
 }
 
 /// `config` as the text of a file.
