@@ -133,10 +133,14 @@ def write_with_old_names(crate: Json, file: Path) -> Path:
     """Writes the description of a crate, in which each renamed item has its old name again.
 
     The tool pairs items by name and skips hidden ones. Without this step, it would report a renamed
-    type as missing, and would not compare its fields, variants and methods.
+    type as missing, and would not compare its fields, variants and methods. The methods of a hidden
+    `impl` block are marked as hidden too, because the tool does not always look at their block.
     """
     index = dict(crate["index"])
     for key, item in crate["index"].items():
+        if "impl" in item["inner"] and is_hidden(item):
+            for method in map(str, item["inner"]["impl"]["items"]):
+                index[method] = index[method] | {"attrs": item["attrs"]}
         if is_alias(item):
             export = item["inner"]["use"]
             index[key] = item | {"attrs": []}
