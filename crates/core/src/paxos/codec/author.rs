@@ -1,8 +1,8 @@
 //! Encodes the authors of versions, and the messages that carry them.
 //!
 //! Each message here is an older message with bytes after its end. A binary before format version
-//! 11 refuses such a message as malformed. So a request is signed only once that version is in
-//! force, and a lookup that an older learner declines is repeated over HTTP.
+//! 11 refuses such a message as malformed. The sender then repeats a request without its
+//! signature, and a lookup over HTTP.
 //!
 //! | message | bytes after its end |
 //! |---|---|
