@@ -261,6 +261,7 @@ fn an_import_names_a_key_that_is_too_large_and_takes_the_others() {
         let said = errors(&output);
         assert!(said.contains("too/large") && said.contains("limits.request_bytes"), "{said}");
         assert!(String::from_utf8_lossy(&output.stdout).contains(" 3 keys with"), "{output:?}");
+        assert_eq!(said.contains("also counts keys that exist"), !options.is_empty(), "{said}");
         assert_eq!(output.status.code(), Some(code));
     }
     for (key, status) in [("one", 200), ("two", 200), ("too/large", 404), ("later", 200)] {

@@ -146,7 +146,9 @@ fn one_command_renews_the_certificates_of_init() {
         metrics.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
     };
     let old = expiry(&site.ok("get client3 /metrics")).unwrap();
-    assert_eq!(install(&site, &site.ok("certs paxosd-cluster")), 9);
+    let printed = site.ok("certs paxosd-cluster");
+    assert_eq!(install(&site, &printed), 9);
+    assert!(printed.contains("moves to a new host, first copy its /etc/paxosd"), "{printed}");
     for client in ["client1", "client2", "client3"] {
         site.wait_until(&format!("get {client} /metrics"), |it| expiry(it) > Some(old + 1000));
     }

@@ -114,6 +114,11 @@ impl CertsDirectory {
             ));
         }
         lines.push("\nThe machines need no restart.".to_owned());
+        if changed == ChangedFiles::All {
+            lines.push(format!(
+                "If a machine moves to a new host, first copy its {INSTALLED_CONFIG_DIR} there."
+            ));
+        }
         Ok(lines.join("\n"))
     }
 }

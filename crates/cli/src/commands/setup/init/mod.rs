@@ -261,6 +261,11 @@ fn install_instructions(
         dir.display(),
         inside("admin")
     )];
+    let admin_config = inside(&format!("admin/{CONFIG_FILE}"));
+    if !is_new {
+        let names: Vec<&str> = added.iter().map(|machine| &*machine.name).collect();
+        lines.push(format!("Your configuration {admin_config} now lists {}.", names.join(", ")));
+    }
     if let Some(MachineConfig { name, host, .. }) = lone {
         let marker = Config::join_marker_name(name);
         lines.push(format!(
@@ -278,8 +283,7 @@ fn install_instructions(
     }
     if !kept.is_empty() {
         let hosts: Vec<&str> = kept.iter().map(|machine| &*machine.host).collect();
-        let file = inside(&format!("admin/{CONFIG_FILE}"));
-        lines.push(format!("\nThen copy {file} to {}, and run there:", hosts.join(", ")));
+        lines.push(format!("\nThen copy {admin_config} to {}, and run there:", hosts.join(", ")));
         lines.push(format!("  {install} {CONFIG_FILE}"));
     }
     if let Some(first) = added.first().filter(|_| is_new) {

@@ -463,6 +463,12 @@ impl<'a> Import<'a> {
             Format::Json => output::print_line(&json!(self.summary).to_string())?,
             Format::Text => output::print_line(&self.summary.to_text(self.args.dry_run))?,
         }
+        if self.args.dry_run {
+            output::print_to_stderr(
+                "note: a dry run does not read the cluster's keys, so it also counts keys that \
+                 exist already",
+            );
+        }
         for prefix in &self.unmatched_prefixes {
             let prefix = output::printable(prefix);
             output::print_to_stderr(&format!("warning: no key of the file begins with `{prefix}`"));
