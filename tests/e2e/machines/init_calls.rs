@@ -84,11 +84,13 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
 
     // The response is lost, and the command is repeated.
     let before = fs::read(site.path(ADMIN_FILE)).unwrap();
-    site.ok("init 127.0.0.13 --replace machine3");
+    let printed = site.ok("init 127.0.0.13 --replace machine3");
+    assert!(printed.contains("admin/cluster.yaml now lists machine4."), "{printed}");
     fs::write(site.path(ADMIN_FILE), &before).unwrap();
     site.wait_for("members", "has not started yet, and will replace machine3\n");
     let why = site.wait_for("why", "has not started yet");
     assert!(!why.contains("--replace machine3"), "{why}");
+    assert!(!why.contains("Start paxosd on machine3"), "{why}");
     add(&mut site, "127.0.0.13 --replace machine3", "machine4");
     // These commands have the first file too.
     site.wait_for_members(&[1, 2, 4]);

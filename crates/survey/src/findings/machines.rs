@@ -118,6 +118,23 @@ impl ClusterView<'_> {
         })
     }
 
+    /// Returns the advice for machines that are down. A machine that has a successor need not start
+    /// again, unless the cluster has no quorum, without which the successor cannot join.
+    fn down_machines_advice(&self, down: &[&Machine]) -> String {
+        let (leaving, needed): (Vec<_>, Vec<_>) = down.iter().copied().partition(|machine| {
+            self.has_quorum() && self.table_entry(machine).is_some_and(|entry| entry.has_successor)
+        });
+        let mut sentences = Vec::new();
+        if !needed.is_empty() {
+            let names = machine_names(&needed);
+            sentences.push(format!("Start paxosd on {names}, or check the network."));
+        }
+        for Machine { name, .. } in leaving {
+            sentences.push(format!("{name} leaves the cluster when its replacement votes."));
+        }
+        sentences.join(" ")
+    }
+
     /// Returns the entry for `machine` in the newest table of machines that any node has reported.
     fn table_entry(&self, machine: &Machine) -> Option<&TableMachine> {
         self.newest_machine_table()?.machines.iter().find(|entry| entry.name == machine.name)
@@ -157,10 +174,7 @@ impl ClusterView<'_> {
             !is_replaced(finding, Kind::NodeDown) && !is_replaced(finding, Kind::NoSpareAcceptor)
         });
 
-        let names = join_with_conjunction(
-            &down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(),
-            "and",
-        );
+        let names = machine_names(&down);
         let label = |machine: &&Machine| {
             self.table_entry(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
         };
@@ -172,8 +186,7 @@ impl ClusterView<'_> {
             if nodes.iter().all(|node| matches!(node.result, Err(QueryFailure::Joining))) {
                 (format!("{labels} {are} waiting to join the cluster."), self.join_advice(&names))
             } else {
-                let advice = format!("Start paxosd on {names}, or check the network.");
-                (format!("{labels} {are} down."), advice)
+                (format!("{labels} {are} down."), self.down_machines_advice(&down))
             };
         if has_no_spare {
             text += " If one more machine fails, nothing can be written.";
@@ -187,6 +200,11 @@ impl ClusterView<'_> {
         }
         found.confirmed.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
     }
+}
+
+/// Returns the names of `machines` as a list in a sentence.
+fn machine_names(machines: &[&Machine]) -> String {
+    join_with_conjunction(&machines.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and")
 }
 
 /// `names` in their order, each once.
