@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::gossip::{
-    Address, Admitted, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host,
-    Input, LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
+    Address, Admitted, Effect, Event, Fault, Gossip, GossipConfig, GossipMessage, GossipReply,
+    Host, Input, LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
 };
 use paxosd_core::types::{Ballot, EpochDigest, Instant, NodeId, Role};
 use paxosd_http::{ClientError, OtherCluster};
@@ -626,7 +626,7 @@ impl Task {
                 "another process uses the id of this node, or the clock was set back".to_owned(),
             ),
             Event::Refused { id, fault } => {
-                ("gossip-refused", *id, format!("wrong gossip about {}: {fault:?}", name(id)))
+                ("gossip-refused", *id, describe_fault(&name(id), *fault))
             }
         };
         let is_restart = matches!(event, Event::Restarted { .. } | Event::Contested { .. });
@@ -671,6 +671,21 @@ impl Task {
         let listed = members().filter_map(|(member, state)| Some((config.node(member.id)?, state)));
         let listed = listed.map(|(node, state)| (node.name.clone(), state == State::Alive));
         self.shared.metrics.nodes_alive(listed);
+    }
+}
+
+/// Says what is wrong with the gossip about the node `name`, and what the operator can do about it.
+fn describe_fault(name: &str, fault: Fault) -> String {
+    match fault {
+        Fault::Unsound => format!("gossip about {name} is invalid, and is ignored"),
+        Fault::Role => format!(
+            "gossip gives {name} another role, and is ignored; check whether two nodes have its id"
+        ),
+        Fault::Address => format!(
+            "gossip gives {name} another address than this node's configuration, which counts; \
+             this is normal while {name} moves, and otherwise compare the configuration files"
+        ),
+        Fault::TableFull => format!("gossip about {name} is ignored: too many nodes are known"),
     }
 }
 
