@@ -14,17 +14,17 @@ fi
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
+# shellcheck source=scripts/lib/release.sh
+source scripts/lib/release.sh
+
 # The version of Rust is that of .github/workflows/gate.yaml.
 image=${PACKAGE_IMAGE:-rust:1.95.0-bookworm}
 # The glibc of Ubuntu 22.04, the oldest system on which docs/operate/install.md installs the package.
 glibc_max=2.35
 
 # Git in the container has no configuration, and refuses a repository of another user.
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
-if [[ -z ${PACKAGE_MAINTAINER:-} ]] &&
-    name=$(git config user.name 2>/dev/null) && address=$(git config user.email); then
-    PACKAGE_MAINTAINER="$name <$address>"
-fi
+SOURCE_DATE_EPOCH=$(source_date)
+PACKAGE_MAINTAINER=${PACKAGE_MAINTAINER:-$(git_user || true)}
 export SOURCE_DATE_EPOCH PACKAGE_MAINTAINER
 
 # The container runs as root. If it created the directory, the user could not empty it.
@@ -37,7 +37,7 @@ docker run --rm --init --volume "$PWD:/source" --workdir /source --env CARGO_TAR
     scripts/package.sh'
 
 # Debian 12 has glibc 2.36, so a dependency could begin to use a function that Ubuntu 22.04 lacks.
-version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
+version=$(source_version)
 package=dist/paxosd_${version/-/\~}_$(dpkg --print-architecture).deb
 glibc=$(dpkg-deb --field "$package" Depends | sed -n 's/.*libc6 (>= \([^)]*\)).*/\1/p')
 if dpkg --compare-versions "$glibc" gt "$glibc_max"; then

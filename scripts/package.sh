@@ -5,6 +5,9 @@ set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
+# shellcheck source=scripts/lib/release.sh
+source scripts/lib/release.sh
+
 usage() {
     cat <<TEXT
 Usage: scripts/package.sh [deb | archive]
@@ -44,9 +47,8 @@ case $#:${1:-} in
 esac
 
 target=${CARGO_TARGET_DIR:-target}
-version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
-# The same sources give the same package.
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+version=$(source_version)
+SOURCE_DATE_EPOCH=$(source_date)
 export SOURCE_DATE_EPOCH
 
 work=$(mktemp -d)
@@ -65,14 +67,12 @@ texts() {
 # Prints the maintainer of the package. dpkg installs a package whose maintainer has no address, but
 # Debian's policy requires an address.
 find_maintainer() {
-    local name address pattern='^[^<>[:cntrl:]]+ <[^<>@[:space:]]+@[^<>@[:space:]]+>$'
+    local pattern='^[^<>[:cntrl:]]+ <[^<>@[:space:]]+@[^<>@[:space:]]+>$'
     if [[ -n ${PACKAGE_MAINTAINER:-} ]]; then
         [[ $PACKAGE_MAINTAINER =~ $pattern ]] ||
             fail "PACKAGE_MAINTAINER must have the form NAME <ADDRESS>"
         printf '%s\n' "$PACKAGE_MAINTAINER"
-    elif name=$(git config user.name 2>/dev/null) && address=$(git config user.email); then
-        printf '%s <%s>\n' "$name" "$address"
-    else
+    elif ! git_user; then
         printf 'package.sh: warning: the maintainer has no address; set PACKAGE_MAINTAINER\n' >&2
         printf 'The paxosd authors\n'
     fi

@@ -25,7 +25,10 @@ fi
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
-version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
+# shellcheck source=scripts/lib/release.sh
+source scripts/lib/release.sh
+
+version=$(source_version)
 [[ $1 == "v$version" ]] || fail "Cargo.toml has version $version, but the tag is $1"
 # Docker would take a first part that does not look like a host for an account of its default
 # registry, and Helm would not.

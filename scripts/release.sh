@@ -11,12 +11,15 @@ set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 
+# shellcheck source=scripts/lib/release.sh
+source scripts/lib/release.sh
+
 option=
 if [[ ${1:-} == --in-container || ${1:-} == --describe ]]; then
     option=$1
     shift
 fi
-version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
+version=$(source_version)
 if [[ $* != "v$version" ]]; then
     printf 'release.sh: Cargo.toml has version %s; run scripts/release.sh v%s\n' "$version"{,} >&2
     exit 2

@@ -6,6 +6,8 @@ set -euo pipefail
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.."
 
+# shellcheck source=scripts/lib/release.sh
+source scripts/lib/release.sh
 # shellcheck source=tests/scripts/blocks.bash
 source tests/scripts/blocks.bash
 # shellcheck source=tests/package/hosts.bash
@@ -18,7 +20,7 @@ addresses=
 # A change of the configuration, which an upgrade must not undo.
 own_setting='events: {ring: 5000}'
 
-version=$(sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml)
+version=$(source_version)
 package=dist/paxosd_${version}_$(dpkg --print-architecture).deb
 [[ -f $package ]] || fail "$package is missing; scripts/package.sh deb builds it"
 install="sudo apt install ./paxosd_${version}_amd64.deb"
