@@ -141,14 +141,15 @@ fn keys(options: &Options) -> Result<()> {
     let cells = rounds::chosen(&options.cells, &[&TARGET_CELLS[..], &KEYS_CELLS].concat())?;
     let (with_targets, others): (Vec<_>, Vec<_>) =
         cells.into_iter().partition(|cell| TARGET_CELLS.contains(cell));
-    let first = Target::of(options, "targets")?;
-    let second = Target::of(options, "keys")?;
-    if !with_targets.is_empty() {
+    // Check the document for both tables before measuring either.
+    let first = (!with_targets.is_empty()).then(|| Target::of(options, "targets")).transpose()?;
+    let second = (!others.is_empty()).then(|| Target::of(options, "keys")).transpose()?;
+    if let Some(first) = first {
         let results = rounds::measure_these(options, &PAIR, with_targets)?;
         first.show(&reports::targets::markdown(&results), &results)?;
         none_failed(results.failures())?;
     }
-    if !others.is_empty() {
+    if let Some(second) = second {
         let results = rounds::measure_these(options, KEYS_SYSTEMS.as_flattened(), others)?;
         second.show(&reports::keys::markdown(&results), &results)?;
     }

@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::{Instant, SystemTime};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use chrono::{DateTime, Utc};
@@ -19,8 +20,12 @@ const BLOCK: [u8; 4096] = [7; 4096];
 /// How many of them make a median that can be trusted.
 const SYNCS: usize = 200;
 
-/// Above this many waiting processes a machine is not idle.
-const IDLE_LOAD_MAX: f64 = 0.5;
+/// A machine is not idle if other programs use more than this many cores.
+const IDLE_LOAD_MAX: f64 = 0.2;
+
+/// How long the processors are observed before a measurement. The load average would not do,
+/// because it still counts the compiler or the measurement that has just ended.
+const LOAD_SAMPLE_TIME: Duration = Duration::from_secs(1);
 
 /// The machine, as it was before the first load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,7 +37,7 @@ pub(crate) struct Machine {
     pub(crate) kernel: String,
     /// The median of a write of 4 KiB into a written file and its `fdatasync`.
     pub(crate) sync_us: u64,
-    /// The load average of the minute before.
+    /// How many cores were in use just before the measurement.
     pub(crate) load_before: f64,
     /// Whether the packet filter follows connections of the loopback.
     pub(crate) is_filtered: bool,
@@ -44,16 +49,17 @@ impl Machine {
         let mounts = read("/proc/self/mounts")?;
         let full = fs::canonicalize(dir).with_context(|| format!("find {}", dir.display()))?;
         let memory = kibibytes(&read("/proc/meminfo")?, "MemTotal:").context("find MemTotal")?;
-        let load = read("/proc/loadavg")?;
-        let load = load.split(' ').next().and_then(|load| load.parse().ok());
+        let statistics = read("/proc/stat")?;
+        thread::sleep(LOAD_SAMPLE_TIME);
+        let load = busy_cores(&statistics, &read("/proc/stat")?);
         Ok(Self {
             processor: processor(&read("/proc/cpuinfo")?),
-            cores: std::thread::available_parallelism().context("count the cores")?.get(),
+            cores: thread::available_parallelism().context("count the cores")?.get(),
             memory_bytes: memory * 1024,
             file_system: file_system(&mounts, &full),
             kernel: format!("Linux {}", read("/proc/sys/kernel/osrelease")?.trim()),
             sync_us: sync_us(dir)?,
-            load_before: load.context("understand /proc/loadavg")?,
+            load_before: load.context("understand /proc/stat")?,
             is_filtered: is_filtered()?,
         })
     }
@@ -62,7 +68,7 @@ impl Machine {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let load = self.load_before;
         let busy = (load > IDLE_LOAD_MAX).then(|| {
-            format!("the machine was not idle: its load average was {load:.2} before the start")
+            format!("the machine was not idle: {load:.2} cores were in use before the start")
         });
         let filtered = self.is_filtered.then(|| {
             "firewall rules, such as Docker's, make the kernel track the loopback connections, \
@@ -76,6 +82,22 @@ impl Machine {
 
 fn read(path: &str) -> Result<String> {
     fs::read_to_string(path).with_context(|| format!("read {path}"))
+}
+
+/// Returns how many cores were in use on average between two readings of `/proc/stat`.
+fn busy_cores(before: &str, after: &str) -> Option<f64> {
+    // The first line sums up all cores. Its fourth and fifth figures are idle time, and the figures
+    // after the eighth repeat parts of the first two.
+    let idle_and_total = |statistics: &str| {
+        let figures = statistics.lines().next()?.split_whitespace().skip(1).take(8);
+        let ticks: Vec<f64> = figures.map(|figure| figure.parse().ok()).collect::<Option<_>>()?;
+        Some((ticks.get(3..5)?.iter().sum::<f64>(), ticks.iter().sum::<f64>()))
+    };
+    let (idle_before, total_before) = idle_and_total(before)?;
+    let (idle_after, total_after) = idle_and_total(after)?;
+    let idle_share = (idle_after - idle_before) / (total_after - total_before);
+    let cores = after.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    Some((1.0 - idle_share) * f64::from(u32::try_from(cores).ok()?))
 }
 
 fn processor(cpuinfo: &str) -> String {
@@ -132,7 +154,7 @@ fn date(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     use super::*;
 
@@ -164,6 +186,16 @@ mod tests {
     fn a_processor_without_a_name_is_told_by_its_kind() {
         assert_eq!(processor("processor\t: 0\nmodel name\t: A  B\nmodel name\t: C\n"), "A  B");
         assert_eq!(processor("Features: fp"), std::env::consts::ARCH);
+    }
+
+    #[test]
+    fn only_the_time_between_two_readings_counts_as_load() {
+        let reading = |user: u32, idle: u32| {
+            format!("cpu  {user} 0 0 {idle} 0 0 0 0 {user} 0\ncpu0 0\ncpu1 0\nintr 5\n")
+        };
+        assert_eq!(busy_cores(&reading(9000, 0), &reading(9000, 200)), Some(0.0));
+        assert_eq!(busy_cores(&reading(9000, 0), &reading(9150, 50)), Some(1.5));
+        assert_eq!(busy_cores("", ""), None);
     }
 
     #[test]
