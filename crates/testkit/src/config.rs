@@ -92,7 +92,7 @@ pub fn add_spare_acceptors(document: &mut Value) {
 }
 
 /// Writes `config` as the file that a node reads. The file is replaced atomically, because a node
-/// that is just starting would otherwise find it empty, and exit.
+/// that is just starting could otherwise read an empty file, and exit.
 pub fn write_config(config: &impl Schema, path: &Path) {
     let draft = path.with_extension("draft");
     fs::write(&draft, text_of(config)).unwrap();

@@ -28,8 +28,8 @@ const SORT_KEY_BYTES: usize = size_of::<u128>();
 pub(super) struct BlockBuilder {
     postings: Vec<u8>,
     previous_name: Vec<u8>,
-    /// The [`sort_key`] of `previous_name`. Computing it again would stall the processor, because
-    /// that name has only just been written.
+    /// The [`sort_key`] of `previous_name`. Computing the key again would stall the processor,
+    /// because `previous_name` has only just been written.
     previous_key: u128,
 }
 

@@ -100,8 +100,8 @@ impl Recent {
         self.events.iter().map(|(index, place)| (self.name_at(place), *index))
     }
 
-    /// Sorts `keys` by the names of their events, and then by index. The first `offset` bytes of
-    /// those names must be equal.
+    /// Sorts `keys` by the names of their events, and then by index. The names of all these events
+    /// must begin with the same `offset` bytes.
     ///
     /// The low bits of a key hold the position of its event in `events`. This function puts the
     /// next bytes of the name into the high bits, because numbers sort much faster than names.
