@@ -16,6 +16,7 @@
 //! - `fleet`: whole machines that come, move and go by calls and edits.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `mishaps`: faults that destroy no byte, but mislead a machine.
+//! - `removals`: an acceptor that returns after it was removed.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
 //! - `reads`: ranges that are read while learners fail. `learner_choice`: which learner is asked.
@@ -68,6 +69,7 @@ mod oracle;
 pub mod plan;
 mod queue;
 mod reads;
+mod removals;
 mod report;
 mod restored;
 pub mod rng;

@@ -949,4 +949,6 @@ bugs! {
     UnmarkedExpiry,
     /// A transaction that also uses the list of values loses its author.
     ExtrasLoseAuthor,
+    /// A proposer does not contact an acceptor that was removed while it was down.
+    IgnoreRemovedAcceptor,
 }

@@ -12,7 +12,9 @@ use crate::kv::{
 };
 use crate::rollout::first_seeds_hold;
 use crate::straggler::leaders;
-use crate::{bulk, distance, events, fleet, learner_choice, mounts, slow, takeover, transit};
+use crate::{
+    bulk, distance, events, fleet, learner_choice, mounts, removals, slow, takeover, transit,
+};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -319,6 +321,10 @@ pub const CASES: &[Case] = &[
     Case {
         bug: Bug::ReadmitWithAnyChange,
         play: mounts::a_replacement_that_restarts_keeps_its_vote,
+    },
+    Case {
+        bug: Bug::IgnoreRemovedAcceptor,
+        play: removals::a_returning_acceptor_learns_of_its_removal,
     },
     Case { bug: Bug::HideTrimmedVotes, play: journals::a_stuck_learner_gets_trimmed_votes },
     Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
