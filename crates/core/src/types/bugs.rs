@@ -949,6 +949,6 @@ bugs! {
     UnmarkedExpiry,
     /// A transaction that also uses the list of values loses its author.
     ExtrasLoseAuthor,
-    /// A proposer does not contact an acceptor that was removed while it was down.
+    /// The leader does not contact an acceptor that has missed its removal.
     IgnoreRemovedAcceptor,
 }

@@ -150,17 +150,10 @@ impl Phase {
     ) {
         shared.cluster.on_link_up(node);
         let acceptor = AcceptorId(node);
-        let is_member = self.acceptors(shared).contains(&acceptor);
-        if is_member {
+        if self.acceptors(shared).contains(&acceptor) {
             // The acceptor may have restarted with an old or empty directory. Remind it of its
             // earlier votes first, so that it notices the loss before it replies to anything.
             out.extend(shared.high_water.reminder_for(acceptor).map(Effect::Send));
-        }
-        // Also ask an acceptor outside the epoch. If it was removed while it was down, its reply
-        // names an old epoch, and it is sent the current epoch. Otherwise it would keep reporting
-        // that it votes.
-        let is_acceptor = shared.cluster.peers().acceptors.contains(&acceptor);
-        if is_member || is_acceptor && !planted(Bug::IgnoreRemovedAcceptor) {
             out.push(Effect::Send(Outbound::Acceptor(acceptor, ToAcceptor::Identify { nonce: 0 })));
         }
         if shared.cluster.known_membership().is_some()

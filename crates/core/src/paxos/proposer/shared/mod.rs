@@ -65,7 +65,8 @@ use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
 use crate::paxos::reminders::HighWaterMarks;
 use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, FormatVersion, Instant, Membership, NodeId, ProposerId, Role,
+    AcceptorId, Ballot, Epoch, FormatVersion, Instant, Membership, NodeId, ProposerId, Relation,
+    Role,
 };
 
 /// An acceptor counts as missing when it has not replied for this many election timeouts.
@@ -364,6 +365,13 @@ impl Shared {
         let acceptor = identity.acceptor;
         let is_behind = their_epoch.is_some_and(|theirs| theirs.number() < membership.id().number);
         let is_listed = membership.epoch().acceptors.contains_key(&acceptor);
+        if !is_listed {
+            // An acceptor reports that it votes even if it has not seen its epoch come into force.
+            let is_earlier =
+                |theirs: &Epoch| membership.relation(Some(theirs.id())) == Relation::Older;
+            self.voters
+                .on_non_member_identity(acceptor, identity.epoch.as_ref().is_some_and(is_earlier));
+        }
         if !is_listed && !is_behind {
             // The acceptor is neither a member of the current epoch nor left behind in an earlier
             // one, so it needs no update.

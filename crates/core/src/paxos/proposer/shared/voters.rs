@@ -18,6 +18,9 @@ pub(crate) struct Voters {
     /// The acceptors that are known to be unable to vote, for example because they have lost their
     /// data.
     non_voting: BTreeMap<AcceptorId, NonVotingAcceptor>,
+    /// For each acceptor that is not a member of the epoch, whether its last identity named an
+    /// earlier epoch.
+    is_non_member_behind: BTreeMap<AcceptorId, bool>,
 }
 
 /// An acceptor that cannot vote: it has not joined the epoch, or its data directory is not the one
@@ -92,6 +95,17 @@ impl Voters {
         }
     }
 
+    /// Records whether `acceptor`, which is not a member, is still in an earlier epoch.
+    pub(crate) fn on_non_member_identity(&mut self, acceptor: AcceptorId, is_behind: bool) {
+        self.is_non_member_behind.insert(acceptor, is_behind);
+    }
+
+    /// Returns whether `acceptor`, which is not a member, is still in an earlier epoch. Returns
+    /// `None` if it has not sent its identity since its link came up and the current epoch began.
+    pub(crate) fn is_non_member_behind(&self, acceptor: AcceptorId) -> Option<bool> {
+        self.is_non_member_behind.get(&acceptor).copied()
+    }
+
     /// Records that `acceptor` can vote.
     pub(crate) fn mark_voting(&mut self, acceptor: AcceptorId) {
         self.non_voting.remove(&acceptor);
@@ -131,11 +145,13 @@ impl Voters {
     pub(crate) fn on_link_down(&mut self, acceptor: AcceptorId) {
         self.replied_at.remove(&acceptor);
         self.non_voting.remove(&acceptor);
+        self.is_non_member_behind.remove(&acceptor);
     }
 
     /// Forgets who could not vote in the epoch that has ended.
     pub(crate) fn on_epoch(&mut self) {
         self.non_voting.clear();
+        self.is_non_member_behind.clear();
     }
 
     /// Applies `adjust_time` to the time of each acceptor's last reply.

@@ -13,6 +13,7 @@ mod lab;
 mod messages;
 mod phase1;
 mod phase2;
+mod removals;
 mod settings;
 mod space;
 mod spares;

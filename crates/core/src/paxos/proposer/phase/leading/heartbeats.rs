@@ -12,6 +12,7 @@ use crate::paxos::message::{
 };
 use crate::paxos::proposer::Effect;
 use crate::paxos::proposer::shared::{Shared, Voters, stall_duration};
+use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Ballot, Instant, LearnerId, Quorum, Slot, Tally};
 
 /// The leader's heartbeat timer, and the replies of the acceptors.
@@ -132,6 +133,7 @@ impl Heartbeats {
                 ToPreVoteResponder::Heartbeat { ballot },
             )));
         }
+        inform_removed_acceptors(shared, out);
         let peers = shared.cluster.peers();
         out.extend(peers.heartbeats(ballot));
         for &learner in &peers.learners {
@@ -141,5 +143,29 @@ impl Heartbeats {
         for &gateway in &peers.gateways {
             out.push(Effect::Send(Outbound::Gateway(gateway, ToGateway::Leading { ballot })));
         }
+    }
+}
+
+/// Asks each connected acceptor that is not a member for its epoch, and sends it the current epoch
+/// while it is behind. Call this repeatedly, because any of these messages may be lost.
+///
+/// A removed acceptor may have missed the announcement of its removal, and gets no other messages.
+/// Its votes no longer count, but it would keep passing the health check of a voting machine.
+fn inform_removed_acceptors(shared: &Shared, out: &mut Vec<Effect>) {
+    let cluster = &shared.cluster;
+    let epoch = cluster.epoch();
+    if epoch.number() == 1 || planted(Bug::IgnoreRemovedAcceptor) {
+        return;
+    }
+    let non_members = cluster.peers().acceptors.difference(cluster.acceptors());
+    for &acceptor in non_members.filter(|acceptor| cluster.is_connected(acceptor.node())) {
+        let is_too_old =
+            cluster.readable_format(acceptor.node()).is_some_and(|format| format < epoch.format());
+        let message = match shared.voters.is_non_member_behind(acceptor) {
+            None => ToAcceptor::Identify { nonce: 0 },
+            Some(true) if !is_too_old => ToAcceptor::Begun { epoch: epoch.clone() },
+            Some(_) => continue,
+        };
+        out.push(Effect::Send(Outbound::Acceptor(acceptor, message)));
     }
 }
