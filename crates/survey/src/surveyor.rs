@@ -69,7 +69,11 @@ impl Surveyor {
                 self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await,
             );
             let nodes = self.retry_if_network_is_slow(plan, nodes).await;
+            // Also remember the findings of the first round for the next survey, because the delay
+            // is too short to show some problems, such as a slow disk.
+            let first_findings = self.previous_tentative_findings.clone();
             cluster = self.build_report(plan, nodes).0;
+            self.previous_tentative_findings.extend(first_findings);
         }
         if let Some(sole_finding) = sole_finding {
             cluster.findings = vec![sole_finding];
@@ -137,14 +141,14 @@ impl Surveyor {
         let is_new_directory_finding =
             !std::mem::replace(&mut self.had_directory_finding, has_directory_finding)
                 && has_directory_finding;
-        let needs_confirmation =
-            activity.is_empty() && !tentative.is_empty() || is_new_directory_finding;
-        if !activity.is_empty() {
-            let is_known = |finding: &&Finding| {
-                self.previous_tentative_findings.iter().any(|known| is_same_problem(known, finding))
-            };
-            confirmed.extend(tentative.iter().filter(is_known).cloned());
-        }
+        // A problem that is new since the previous survey needs a second round too. The caller may
+        // not ask again, and would take the incomplete report for a healthy cluster.
+        let is_confirmed = |finding: &Finding| {
+            let mut previous = self.previous_tentative_findings.iter();
+            !activity.is_empty() && previous.any(|known| is_same_problem(known, finding))
+        };
+        let needs_confirmation = !tentative.iter().all(is_confirmed) || is_new_directory_finding;
+        confirmed.extend(tentative.iter().filter(|finding| is_confirmed(finding)).cloned());
         confirmed.sort_by_key(|finding| finding.severity);
         let cluster = Cluster {
             leader: leader.and_then(|id| leader_entry(&nodes, id)),
@@ -331,6 +335,12 @@ mod tests {
         std::thread::sleep(Duration::from_millis(1));
         let (second, needs_confirmation) = surveyor.build_report(&plan(), behind());
         assert!(is_found(&second) && !needs_confirmation);
+
+        // A node keeps its surveyor, so the previous survey may be from before the problem.
+        surveyor.previous_tentative_findings.clear();
+        std::thread::sleep(Duration::from_millis(1));
+        let (later, needs_confirmation) = surveyor.build_report(&plan(), behind());
+        assert!(!is_found(&later) && needs_confirmation);
     }
 
     #[tokio::test]
