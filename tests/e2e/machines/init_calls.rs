@@ -58,6 +58,25 @@ fn an_added_machine_says_why_it_waits_after_a_restore() {
 }
 
 #[test]
+fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() {
+    let mut site = cluster(Path::new(PROGRAM));
+    site.kill("machine3");
+    site.ok("init 127.0.0.13 --replace machine3");
+    let repeated = text(&site.run("init 127.0.0.13 --replace machine3"));
+    assert!(repeated.contains("machine4 is listed at 127.0.0.13 already"), "{repeated}");
+
+    shell(&site, "mv paxosd-cluster/machine4 .; mv machine4/machine4.joins .");
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.wait("the members refuse it", || site.log("machine4").contains("403 Forbidden"));
+    site.wait_for("members", "has not started yet");
+    site.kill("machine4");
+    shell(&site, "mv machine4.joins machine4");
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.wait_for_members(&[1, 2, 4]);
+    site.wait_for("get learner4 /keys/hello?consistency=stale", "world");
+}
+
+#[test]
 fn a_refused_removal_of_several_machines_removes_none() {
     let mut site = cluster(Path::new(PROGRAM));
     add(&mut site, "127.0.0.14 --add", "machine4");

@@ -48,9 +48,10 @@ pub(crate) fn decide_start_querying_peers(
 pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
     let file = config.member_table_file(&own.name);
     member_table::check_not_newer(&file).map_err(anyhow::Error::new)?;
+    let stored_table = member_table::load(&file);
     let directory = if member_table::has_data(&config.data_dir, own.number()) {
         Directory::Member
-    } else if member_table::load(&file).is_some_and(|table| table.machines().len() > 1) {
+    } else if stored_table.as_ref().is_some_and(|table| table.machines().len() > 1) {
         Directory::Wiped
     } else {
         Directory::Empty
@@ -64,19 +65,34 @@ pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Res
         Some(_) if peers.is_empty() => Intent::JoinByFile,
         Some(_) => Intent::JoinByCall,
     };
-    let list = if config.machines.len() + peers.len() > 1 { List::Others } else { List::Alone };
+    // A machine that has joined has a table of machines. Without one, the peers in the marker are
+    // unknown to this directory. The machine may have been started without the marker before, in
+    // which case it has files, but the members refuse it until it asks to join.
+    let list = if intent == Intent::JoinByCall && stored_table.is_none() {
+        List::Strangers
+    } else if config.machines.len() + peers.len() > 1 {
+        List::Others
+    } else {
+        List::Alone
+    };
     let order = Order { intent, list, has_address_of_another: false };
     let mut received_table = None;
     let query_peers = || {
-        JoiningMachine {
+        let machine = JoiningMachine {
             config,
             own_machine: own,
             has_fixed_machine_number: true,
             peers: peers.clone(),
+        };
+        if directory.has_data() {
+            Ok(machine.try_join_once(&mut received_table))
+        } else {
+            machine.join(&mut received_table)
         }
-        .join(&mut received_table)
     };
     match decide_start_querying_peers(directory, order, query_peers)? {
+        // Do not store a received table, because the data may be a restored backup, and the peer a
+        // member of the old cluster. The nodes get the table when they connect.
         Start::Resume | Start::ResumeAndAsk => Ok(()),
         Start::Refuse(StartRefusal::NotListed) => {
             Err(Failure::new(Exit::Refused, format!("the cluster does not list {}", own.name))

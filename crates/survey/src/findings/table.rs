@@ -148,7 +148,7 @@ impl ClusterView<'_> {
             )
         } else {
             (
-                "with the folder that `init` has written",
+                "with all files that `init` has written for it, including the `.joins` file",
                 format!("paxosd members add {name}"),
                 format!("paxosd members remove {name}"),
             )

@@ -132,8 +132,16 @@ fn update_before_adding(args: &InitArgs, dir: &InitDir) -> Result<Config, Failur
     if let Some(name) = replaced.filter(is_unknown) {
         let file = dir.admin_file(CONFIG_FILE);
         let message = format!("{} lists no machine `{name}`", file.display());
-        return Err(Failure::new(Exit::Usage, message)
-            .hint("`paxosd members` shows the machines. If it has left, use --add"));
+        let prepared = config.machines.iter().rfind(|machine| args.hosts.contains(&machine.host));
+        let hint = match prepared {
+            Some(MachineConfig { name: new, host, .. }) => format!(
+                "{new} is listed at {host} already. If it is the replacement of {name}, install {} \
+                 there, and start it. `paxosd members` shows the machines",
+                shell_quoted(&args.dir.join(new))
+            ),
+            None => "`paxosd members` shows the machines. If it has left, use --add".to_owned(),
+        };
+        return Err(Failure::new(Exit::Usage, message).hint(hint));
     }
     dir.replace_copies_with_links();
     tokens::check_before_adding(dir, &config, replaced)?;
