@@ -69,11 +69,7 @@ impl Surveyor {
                 self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await,
             );
             let nodes = self.retry_if_network_is_slow(plan, nodes).await;
-            // Also remember the findings of the first round for the next survey, because the delay
-            // is too short to show some problems, such as a slow disk.
-            let first_findings = self.previous_tentative_findings.clone();
-            cluster = self.build_report(plan, nodes).0;
-            self.previous_tentative_findings.extend(first_findings);
+            cluster = self.build_second_report(plan, nodes, cluster);
         }
         if let Some(sole_finding) = sole_finding {
             cluster.findings = vec![sole_finding];
@@ -115,6 +111,27 @@ impl Surveyor {
         nodes.sort_by_key(|node| node.target.id);
         mark_foreign_epochs(&mut nodes, &plan.cluster);
         nodes
+    }
+
+    /// Builds the report of the second round of queries. The delay between the rounds is too short
+    /// to show some problems. So a slow disk in the `first` report stays in the result, and the
+    /// tentative findings of both rounds are remembered for the next survey.
+    fn build_second_report(
+        &mut self,
+        plan: &Plan,
+        nodes: Vec<QueriedNode>,
+        first: Cluster,
+    ) -> Cluster {
+        let first_tentative = self.previous_tentative_findings.clone();
+        let (mut cluster, _) = self.build_report(plan, nodes);
+        self.previous_tentative_findings.extend(first_tentative);
+        for finding in first.findings {
+            let is_repeated = cluster.findings.iter().any(|it| is_same_problem(it, &finding));
+            if finding.kind == Kind::SlowDisk.word() && !is_repeated {
+                cluster.findings.push(finding);
+            }
+        }
+        cluster
     }
 
     /// Builds the cluster report. Also returns whether the nodes must be queried again, to confirm
@@ -341,6 +358,21 @@ mod tests {
         std::thread::sleep(Duration::from_millis(1));
         let (later, needs_confirmation) = surveyor.build_report(&plan(), behind());
         assert!(!is_found(&later) && needs_confirmation);
+    }
+
+    #[test]
+    fn a_slow_disk_of_the_first_round_is_reported_once() {
+        let slow = || {
+            with(healthy(), "acceptor1", |it| {
+                it.result.as_mut().unwrap().state.recent_sync_ms = Some(900);
+            })
+        };
+        for second_round in [healthy(), slow()] {
+            let mut surveyor = surveyor();
+            let (first, _) = surveyor.build_report(&plan(), slow());
+            let second = surveyor.build_second_report(&plan(), second_round, first);
+            assert_eq!(second.findings.iter().filter(|it| it.kind == "slow_disk").count(), 1);
+        }
     }
 
     #[tokio::test]
