@@ -61,6 +61,8 @@ fn an_added_machine_says_why_it_waits_after_a_restore() {
 fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() {
     let mut site = cluster(Path::new(PROGRAM));
     site.kill("machine3");
+    let mistyped = text(&site.run("init 127.0.0.13 --replace machin3"));
+    assert!(mistyped.contains("If it has left, use --add"), "{mistyped}");
     site.ok("init 127.0.0.13 --replace machine3");
     let repeated = text(&site.run("init 127.0.0.13 --replace machine3"));
     assert!(repeated.contains("machine4 is listed at 127.0.0.13 already"), "{repeated}");
@@ -71,6 +73,13 @@ fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() 
     site.wait_for("members", "has not started yet");
     site.kill("machine4");
     shell(&site, "mv machine4.joins machine4");
+
+    site.kill("machine2");
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.wait("it asks in vain", || site.log("machine4").contains("no member has admitted"));
+    site.kill("machine4");
+    launch(&mut site, Path::new(PROGRAM), "machine2");
+    site.wait_for("get learner2 /keys/hello", "world");
     launch(&mut site, Path::new(PROGRAM), "machine4");
     site.wait_for_members(&[1, 2, 4]);
     site.wait_for("get learner4 /keys/hello?consistency=stale", "world");

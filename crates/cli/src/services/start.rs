@@ -10,11 +10,17 @@ use paxosd_core::paxos::machines::{Directory, Intent, List, Order, Peers, Start,
 use paxosd_core::types::Role;
 use paxosd_storage::member_table;
 
+use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::join::JoiningMachine;
 
 /// The prefix of the lines in a join marker that contain the URL of a peer.
 pub(crate) const PEER_LINE_PREFIX: &str = "peer: ";
+
+/// What a machine with data prints when its single join request has failed.
+const NOT_ADMITTED_NOTE: &str = "note: no member has admitted this machine, so it starts from its \
+    own files. If `paxosd why` reports that it has not started, restart it while the cluster has a \
+    leader";
 
 /// Runs `Start::decide`, and calls `query_peers` whenever the decision needs a response from the
 /// peers. Never returns `Start::Ask`.
@@ -84,11 +90,14 @@ pub(crate) fn prepare_machine_start(config: &Config, own: &MachineConfig) -> Res
             has_fixed_machine_number: true,
             peers: peers.clone(),
         };
-        if directory.has_data() {
-            Ok(machine.try_join_once(&mut received_table))
-        } else {
-            machine.join(&mut received_table)
+        if !directory.has_data() {
+            return machine.join(&mut received_table);
         }
+        let response = machine.try_join_once(&mut received_table);
+        if matches!(response, Peers::Silent | Peers::NotListed) {
+            output::print_to_stderr(NOT_ADMITTED_NOTE);
+        }
+        Ok(response)
     };
     match decide_start_querying_peers(directory, order, query_peers)? {
         // Do not store a received table, because the data may be a restored backup, and the peer a

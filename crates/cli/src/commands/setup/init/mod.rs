@@ -132,7 +132,10 @@ fn update_before_adding(args: &InitArgs, dir: &InitDir) -> Result<Config, Failur
     if let Some(name) = replaced.filter(is_unknown) {
         let file = dir.admin_file(CONFIG_FILE);
         let message = format!("{} lists no machine `{name}`", file.display());
-        let prepared = config.machines.iter().rfind(|machine| args.hosts.contains(&machine.host));
+        let prepared = config.machines.iter().rfind(|machine| {
+            let marker = args.dir.join(&machine.name).join(Config::join_marker_name(&machine.name));
+            args.hosts.contains(&machine.host) && marker.exists()
+        });
         let hint = match prepared {
             Some(MachineConfig { name: new, host, .. }) => format!(
                 "{new} is listed at {host} already. If it is the replacement of {name}, install {} \
