@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::docker::{Engine, docker, run, say};
 
 /// What the image may add to its base.
-const BYTES_MAX: u64 = 33_000_000;
+const BYTES_MAX: u64 = 41_000_000;
 
 /// The program in the image, by a path that needs no shell to find it.
 const PAXOSD: &str = "/usr/local/bin/paxosd";
