@@ -27,6 +27,9 @@ pub struct Surveyor {
     client: HttpClient,
     /// The last report of each node.
     previous_reports: BTreeMap<NodeId, NodeReport>,
+    /// The reports that preceded `previous_reports`. During the second round of a survey, these are
+    /// the reports of the previous survey.
+    earlier_reports: BTreeMap<NodeId, NodeReport>,
     /// The possibly transient problems that the previous round of queries found. They are reported
     /// only if the next round finds them again.
     previous_tentative_findings: Vec<Finding>,
@@ -43,6 +46,7 @@ impl Surveyor {
         Self {
             client,
             previous_reports: BTreeMap::new(),
+            earlier_reports: BTreeMap::new(),
             previous_tentative_findings: Vec::new(),
             had_directory_finding: false,
         }
@@ -69,7 +73,7 @@ impl Surveyor {
                 self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await,
             );
             let nodes = self.retry_if_network_is_slow(plan, nodes).await;
-            cluster = self.build_second_report(plan, nodes, cluster);
+            cluster = self.build_second_report(plan, nodes);
         }
         if let Some(sole_finding) = sole_finding {
             cluster.findings = vec![sole_finding];
@@ -114,23 +118,21 @@ impl Surveyor {
     }
 
     /// Builds the report of the second round of queries. The delay between the rounds is too short
-    /// to show some problems. So a slow disk in the `first` report stays in the result, and the
+    /// to show some problems, such as a slow disk. So this round measures the activity of each node
+    /// since the previous survey, as the first round did, unless that survey is too old. The
     /// tentative findings of both rounds are remembered for the next survey.
-    fn build_second_report(
-        &mut self,
-        plan: &Plan,
-        nodes: Vec<QueriedNode>,
-        first: Cluster,
-    ) -> Cluster {
-        let first_tentative = self.previous_tentative_findings.clone();
-        let (mut cluster, _) = self.build_report(plan, nodes);
-        self.previous_tentative_findings.extend(first_tentative);
-        for finding in first.findings {
-            let is_repeated = cluster.findings.iter().any(|it| is_same_problem(it, &finding));
-            if finding.kind == Kind::SlowDisk.word() && !is_repeated {
-                cluster.findings.push(finding);
+    fn build_second_report(&mut self, plan: &Plan, nodes: Vec<QueriedNode>) -> Cluster {
+        for node in &nodes {
+            if let Some(earlier) = self.earlier_reports.remove(&node.target.id)
+                && let Some(now) = node.report()
+                && NodeActivity::between(&earlier, now).is_some()
+            {
+                self.previous_reports.insert(node.target.id, earlier);
             }
         }
+        let first_tentative = self.previous_tentative_findings.clone();
+        let (cluster, _) = self.build_report(plan, nodes);
+        self.previous_tentative_findings.extend(first_tentative);
         cluster
     }
 
@@ -191,7 +193,7 @@ impl Surveyor {
         self.previous_tentative_findings = tentative;
         let answered =
             nodes.into_iter().filter_map(|node| Some((node.target.id, node.result.ok()?)));
-        self.previous_reports = answered.collect();
+        self.earlier_reports = std::mem::replace(&mut self.previous_reports, answered.collect());
         (cluster, needs_confirmation)
     }
 }
@@ -273,7 +275,7 @@ pub(super) fn count_acceptor_votes(nodes: &[QueriedNode]) -> Votes {
 fn newest_values(nodes: &[QueriedNode]) -> Vec<Value> {
     let learners = nodes.iter().filter(|node| node.target.role == Role::Learner);
     let ahead = learners.filter_map(QueriedNode::state).max_by_key(|state| state.delivered_index);
-    ahead.map(NodeState::recent_values).unwrap_or_default()
+    ahead.map_or_default(NodeState::recent_values)
 }
 
 /// Builds the report's entry for `node`. An acceptor's entry includes its median sync time.
@@ -287,6 +289,7 @@ fn node_entry(node: &QueriedNode, activity: &BTreeMap<NodeId, NodeActivity>) -> 
 mod tests {
     use super::*;
     use crate::fixture::{healthy, nodes_with_handshakes_of, nodes_with_states, plan, with};
+    use crate::measured::Measured;
 
     #[test]
     fn an_unresponsive_node_gets_more_time_only_if_round_trips_are_long() {
@@ -361,18 +364,29 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_of_the_first_round_is_reported_once() {
-        let slow = || {
-            with(healthy(), "acceptor1", |it| {
-                it.result.as_mut().unwrap().state.recent_sync_ms = Some(900);
+    fn the_second_round_measures_the_activity_since_the_previous_survey() {
+        let start = healthy()[0].report().unwrap().received_at;
+        let round = |elapsed_ms: u64, slow_syncs: u64| {
+            with(healthy(), "acceptor1", |node| {
+                let report = node.result.as_mut().unwrap();
+                report.received_at = start + Duration::from_millis(elapsed_ms);
+                report.measured = Measured::read(&format!(
+                    "paxosd_disk_sync_duration_seconds_bucket{{le=\"0.2\"}} 0\n\
+                     paxosd_disk_sync_duration_seconds_bucket{{le=\"0.4\"}} {slow_syncs}\n\
+                     paxosd_disk_sync_duration_seconds_bucket{{le=\"+Inf\"}} {slow_syncs}\n"
+                ));
             })
         };
-        for second_round in [healthy(), slow()] {
+        let count_slow_disks = |first_round_ms: u64| {
             let mut surveyor = surveyor();
-            let (first, _) = surveyor.build_report(&plan(), slow());
-            let second = surveyor.build_second_report(&plan(), second_round, first);
-            assert_eq!(second.findings.iter().filter(|it| it.kind == "slow_disk").count(), 1);
-        }
+            surveyor.build_report(&plan(), round(0, 0));
+            surveyor.build_report(&plan(), round(first_round_ms, 10));
+            let second = surveyor.build_second_report(&plan(), round(first_round_ms + 300, 11));
+            second.findings.iter().filter(|finding| finding.kind == "slow_disk").count()
+        };
+        assert_eq!(count_slow_disks(3000), 1);
+        // The syncs since a survey of a minute ago say little about the present.
+        assert_eq!(count_slow_disks(60_000), 0);
     }
 
     #[tokio::test]
