@@ -66,6 +66,7 @@ def main() -> None:
     if arguments.musl_licence:
         texts = [read_text(arguments.musl_licence)]
         libraries.append(Library("The C library musl", "MIT", "https://musl.libc.org", texts))
+    fill_in_from_same_repository(libraries)
     fill_in_apache_licence(libraries)
     check(libraries)
     sys.stdout.buffer.write(render(libraries).encode())
@@ -109,6 +110,21 @@ def describe_crate(package: dict[str, Any]) -> Library:
         source=package["repository"] or package["homepage"],
         texts=[read_text(path) for path in sorted(files)],
     )
+
+
+def fill_in_from_same_repository(libraries: list[Library]) -> None:
+    """Gives a library without a licence file the texts of another crate of the same project.
+
+    Some projects publish several crates under one licence, and put the file into only one of them.
+    """
+    texts_of_project = {
+        (library.source, library.licence): library.texts
+        for library in libraries
+        if library.source and library.texts
+    }
+    for library in libraries:
+        if library.source and not library.texts:
+            library.texts = texts_of_project.get((library.source, library.licence), [])
 
 
 def fill_in_apache_licence(libraries: list[Library]) -> None:

@@ -34,8 +34,9 @@ SCRIPT
     [[ $entry == *'Licence: MPL-2.0'*'Source: https://'*'source code of this library'* ]]
     number=$(sed -n 's/^  Texts: //p' <<<"$entry")
     grep -A3 -x "Text $number" notices | grep 'Mozilla Public License Version 2.0'
-    # kube has no licence file, and mimalloc's C library has its own in a subdirectory.
+    # kube and mimalloc have no licence file. mimalloc's C library has one in a subdirectory.
     grep -A2 '^kube [0-9]' notices | grep '^  Texts: [0-9]'
+    grep -A2 '^mimalloc [0-9]' notices | grep '^  Texts: [0-9]'
     grep 'Microsoft Corporation, Daan Leijen' notices
     run grep -E '^(criterion|proptest|serde_derive|cc|paxosd-core) [0-9]' notices
     [[ $status -eq 1 ]]
