@@ -18,7 +18,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 source scripts/lib/release.sh
 
 # The version of Rust is that of .github/workflows/gate.yaml.
-image=${PACKAGE_IMAGE:-rust:1.95.0-bookworm}
+image=${PACKAGE_IMAGE:-rust:1.100.1-bookworm}
 # The glibc of Ubuntu 22.04, the oldest system on which docs/operate/install.md installs the package.
 glibc_max=2.35
 

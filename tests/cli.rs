@@ -1,12 +1,6 @@
 //! Tests the `paxosd` program as scripts use it: exit codes, and what goes to which output. Fake
 //! nodes give the answers that a test needs.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "what fails here fails the test, in its helpers too"
-)]
-
 use std::collections::VecDeque;
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! A disk that fails and works again: what a node finds after a sync that failed.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the answer, in its helpers too")]
-
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};

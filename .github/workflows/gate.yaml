@@ -19,5 +19,5 @@ jobs:
         with:
           fetch-depth: 0 # The tests of upgrades build released commits.
       - uses: mamba-org/setup-micromamba@v2
-      - run: rustup default 1.95.0 # A newer clippy has new warnings.
+      - run: rustup default 1.100.1 # A newer clippy has new warnings.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95.0 # As in the gate.
+      - run: rustup default 1.100.1 # As in the gate.
       - run: .ci/release check "$GITHUB_REF_NAME"
 
   # The optimised build runs paxosd under load, so each architecture needs a runner of its own. The

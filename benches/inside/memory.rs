@@ -43,7 +43,7 @@ impl Storage for Memory {
         let segment = self.segment(generation)?;
         let from = usize::try_from(offset).map_err(StorageError::new)?.min(segment.len());
         let until = from.saturating_add(length).min(segment.len());
-        Ok(segment.get(from..until).map(Bytes::copy_from_slice).unwrap_or_default())
+        Ok(segment.get(from..until).map_or_default(Bytes::copy_from_slice))
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

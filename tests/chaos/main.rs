@@ -5,12 +5,6 @@
 //! choices of a run, but not its timing. If a kind of fault had no effect, or the leader never
 //! changed, the run proves nothing: its verdict is *unknown*, and it does not pass.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "in a test a panic is the answer, in its helpers too"
-)]
-
 mod bank;
 mod kv;
 mod lock;

@@ -205,7 +205,7 @@ impl Client {
         let is_old = newest > 0 && self.rng.random_ratio(1, OLD_ONE_IN);
         let from = is_old.then(|| self.rng.random_range(1..=newest));
         let is_stale = self.rng.random_ratio(1, STALE_ONE_IN);
-        let from_text = from.map(|from| format!("&from={from}")).unwrap_or_default();
+        let from_text = from.map_or_default(|from| format!("&from={from}"));
         let consistency = if is_stale { "stale" } else { "linearizable" };
         let values = if self.rng.random_ratio(1, 4) { READ_MANY } else { READ_VALUES };
         let path = format!(

@@ -4,12 +4,6 @@
 //! `cargo test --test containers -- --ignored`. Each removes what it made; what a killed run left
 //! behind has the label `paxosd-test`.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "in a test a panic is the answer, in its helpers too"
-)]
-
 mod cluster;
 mod compose;
 mod docker;

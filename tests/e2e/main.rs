@@ -1,11 +1,5 @@
 //! Tests of clusters of real processes, one test for each promise to its users.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "in a test a panic is the answer, in its helpers too"
-)]
-
 mod backups;
 mod configuration;
 mod disks;

@@ -9,12 +9,6 @@
 //!
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "in a test a panic is the answer, in its helpers too"
-)]
-
 mod answers;
 
 use std::io::Write as _;

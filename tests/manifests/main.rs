@@ -1,11 +1,6 @@
 //! Tests the Kubernetes manifests: they agree with the configuration and with one another, and
 //! follow the rules in `rules/`. Each rule is also tested with manifests that break it.
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "JSON that lacks a key answers null, and in a test a panic is the answer"
-)]
-
 mod alerts;
 mod broken;
 mod burden;

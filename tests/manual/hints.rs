@@ -4,8 +4,6 @@
 //! line, the page, the scripts and the alerts. `tests/e2e/monitoring/diagnosis.rs` checks those
 //! that are put together while the program runs.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the answer, in its helpers too")]
-
 use std::fs;
 use std::path::Path;
 

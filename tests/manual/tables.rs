@@ -1,8 +1,6 @@
 //! Compares the manual's tables of errors, alerts, commands and exit codes with the code. Unit
 //! tests beside the code do the same for metrics, rights and settings.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the answer, in its helpers too")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 

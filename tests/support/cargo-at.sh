@@ -15,10 +15,13 @@ fi
 git archive --prefix="$commit/" "$commit" | tar -x -C "$folder"
 sed -i '/^\[profile\./,$d' "$manifest"
 sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
+mapfile -t packages < <(sed -n 's/^name = "\(paxosd.*\)"$/\1/p' "$folder/$commit/Cargo.lock")
+# Today's lock file gives the release the same versions of the libraries, where its manifest allows
+# them. The releases held object_store back only to support an older Rust.
+cp Cargo.lock "$folder/$commit/"
+sed -i '/^object_store = /s/"=/"/' "$manifest"
 # Releases before object_store have too few of today's libraries to share their features.
-options=(--locked)
 if grep -q '^object_store' "$manifest"; then
-    options=()
     # A release that has its own copy of this crate cannot have today's beside it.
     features=$folder/$commit/crates/features
     [[ -d $features ]] || features=$PWD/crates/features
@@ -26,8 +29,9 @@ if grep -q '^object_store' "$manifest"; then
 fi
 # The crates of several releases have the same names and versions. Cargo keeps them apart only if a
 # setting differs.
-while read -r package; do
+options=()
+for package in "${packages[@]}"; do
     options+=(--config=profile.dev.package."$package".{opt-level=0,codegen-units=$((16#${commit:0:2}))})
-done < <(sed -n 's/^name = "\(paxosd.*\)"$/\1/p' "$folder/$commit/Cargo.lock")
+done
 export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$PWD/target} CARGO_TARGET_DIR=$folder/target
 CARGO_INCREMENTAL=0 cargo "${@:3}" --manifest-path "$manifest" "${options[@]}"

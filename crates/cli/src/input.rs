@@ -75,9 +75,9 @@ impl Lines {
         drop(bytes.drain(..mark));
         // UTF-16 without a byte order mark is refused instead of decoded. The detection is only a
         // guess, because a value may contain zero bytes, although that is rare.
-        let looks_like_utf16 = |pair: &[u8]| Encoding::guessed(pair) != Encoding::Utf8;
-        let mut pairs = bytes.chunks_exact(2);
-        if encoding == Encoding::Utf8 && bytes.len() > 2 && pairs.all(looks_like_utf16) {
+        let looks_like_utf16 = |pair: &[u8; 2]| Encoding::guessed(pair) != Encoding::Utf8;
+        let (pairs, _) = bytes.as_chunks();
+        if encoding == Encoding::Utf8 && bytes.len() > 2 && pairs.iter().all(looks_like_utf16) {
             let message = "line 1: it looks like UTF-16, but has no byte order mark";
             return Err(Failure::new(Exit::Usage, message).hint("save the file as UTF-8"));
         }

@@ -17,7 +17,7 @@ use crate::{Entry, Error, ErrorKind, Result};
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Stands for "no timeout". Adding a much longer duration to an `Instant` would overflow.
-pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+pub(crate) const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The callback that `Client::on_notice` sets.
 type NoticeListener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;

@@ -308,7 +308,7 @@ fn yaml_error(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
         Some((line, column)) => Location::Line { file, line, column },
         None => Location::File { file },
     };
-    let hint = hint.map(|(line, hint)| format!("; line {line} {hint}")).unwrap_or_default();
+    let hint = hint.map_or_default(|(line, hint)| format!("; line {line} {hint}"));
     let message = format!("this is not valid YAML: {error}{hint}");
     ConfigError { place: location, key: String::new(), message }.into()
 }

@@ -148,8 +148,7 @@ impl MachineConfig {
     /// file.
     fn from_table_entry(line: &Machine, in_file: Option<&Self>) -> Self {
         let [listen_urls, peer_listen_urls, monitor_listen_urls] = in_file
-            .map(|machine| machine.listen_url_lists().map(|(_, urls)| urls.clone()))
-            .unwrap_or_default();
+            .map_or_default(|machine| machine.listen_url_lists().map(|(_, urls)| urls.clone()));
         Self {
             name: line.name.clone(),
             host: line.address.host.clone(),
@@ -161,7 +160,7 @@ impl MachineConfig {
             api_ports: None,
             monitor_ports: None,
             member_name: line.member_name.clone(),
-            client_urls: in_file.map(|it| it.client_urls.clone()).unwrap_or_default(),
+            client_urls: in_file.map_or_default(|it| it.client_urls.clone()),
             listen_urls,
             peer_listen_urls,
             monitor_listen_urls,

@@ -160,7 +160,7 @@ impl Machines {
             let sections = config.as_object_mut().expect("the shipped file has sections");
             sections.extend(settings.map(|(name, section)| (name.to_owned(), section)));
         });
-        cluster.deadline += Duration::from_secs(900);
+        cluster.deadline += Duration::from_mins(15);
         let callgrind = Callgrind::around(binary, cluster.data_dir())?;
         let names = layout::machines(cluster.names());
         cluster.programs.extend(names.iter().map(|name| (name.clone(), callgrind.script.clone())));

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, ValueEnum};
+use features as _; // Only its choice of features matters.
 use sim::costs::Layout;
 use testkit::documents;
 

@@ -84,7 +84,7 @@ pub fn effects_between(running: &Objects, wanted: &Objects) -> Vec<Effect> {
 fn effects_on_pod(running: &Objects, wanted: &Objects, new: Pod<'_>) -> Vec<PodEffect> {
     let mut effects = Vec::new();
     let old = running.pod(new.name);
-    let fields = old.map(|old| old.changed_template_fields(new)).unwrap_or_default();
+    let fields = old.map_or_default(|old| old.changed_template_fields(new));
     let restarts = !fields.is_empty();
     if restarts {
         effects.push(PodEffect::Restarts(fields.into_iter().map(str::to_owned).collect()));

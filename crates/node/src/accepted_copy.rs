@@ -29,7 +29,7 @@ pub fn choose(
     };
     let check_normal = || {
         let file = normal.map_err(join_errors)?;
-        let verdict = copies.latest().map(|copy| file.verdict_of_copy(&copy)).unwrap_or_default();
+        let verdict = copies.latest().map_or_default(|copy| file.verdict_of_copy(&copy));
         verdict.to_result().map_err(|errors| join_errors(&errors))?;
         usable_nodes(file)
     };

@@ -82,8 +82,7 @@ impl DuplicateGuard {
                 self.dialled_address(duplicate.node_address),
                 duplicate
                     .address
-                    .map(|address| format!(" at {}", self.dialled_address(address)))
-                    .unwrap_or_default(),
+                    .map_or_default(|address| format!(" at {}", self.dialled_address(address))),
                 from.unwrap_or_default(),
             );
             warn!(target: LOG_TARGET, kind = "contested", peer = %node, "{text}");

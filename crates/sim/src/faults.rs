@@ -70,7 +70,7 @@ impl World {
         let nth = rng.random_range(0..self.options.faults.len().max(1));
         let drawn = self.options.faults.iter().nth(nth).copied();
         let is_change = self.options.changes_members && number.is_multiple_of(3);
-        let Some(kind) = Some(FaultKind::ChangeMembers).filter(|_| is_change).or(drawn) else {
+        let Some(kind) = is_change.then_some(FaultKind::ChangeMembers).or(drawn) else {
             return;
         };
         if !self.plan.keeps_fault(number) {

@@ -311,7 +311,7 @@ async fn request_health_and_metrics(
     let (health, metrics) = tokio::join!(get("/health"), get("/metrics"));
     let health = health.map_err(QueryFailure::of)?;
     state.format_version_max = HealthResponse::of(&health).format_version_max;
-    let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();
+    let metrics = metrics.map_or_default(|metrics| metrics.body);
     let measured = Measured::read(&String::from_utf8_lossy(&metrics));
     Ok(NodeReport::new(failed_checks(&health), epoch_of(&health.headers), state, measured))
 }

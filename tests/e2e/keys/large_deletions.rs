@@ -157,7 +157,7 @@ fn renewals_and_probes_overtake_a_long_deletion() {
 fn a_lock_and_the_leader_outlast_the_deletion_of_two_million_keys() {
     heavy("it writes many keys");
     let mut cluster = Cluster::machines_with(|config| config.keys.max_bytes = Some(512 << 20));
-    cluster.deadline += Duration::from_secs(900);
+    cluster.deadline += Duration::from_mins(15);
     cluster.wait_for_format();
     let client = cluster.client(1);
     let count = || client.get("/store?counts=true").ok()?.json["count"].as_u64();

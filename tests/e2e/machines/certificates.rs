@@ -67,7 +67,7 @@ fn why_check_and_the_metric_go_by_the_share_of_life_that_is_left() {
     let ca = rcgen::Issuer::from_ca_cert_pem(&read(&site, "admin/tls/ca.crt"), key).unwrap();
     let names = alternative_names(&read(&site, "machine1/machine1.crt"));
     let key = KeyPair::from_pem(&read(&site, "machine1/machine1.key")).unwrap();
-    let (now, day) = (SystemTime::now(), Duration::from_secs(24 * 60 * 60));
+    let (now, day) = (SystemTime::now(), Duration::from_hours(24));
     let certificate = |used: u32, left: u32| {
         let mut params = rcgen::CertificateParams::new(names.clone()).unwrap();
         params.not_before = (now - day * used).into();

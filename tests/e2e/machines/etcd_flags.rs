@@ -219,8 +219,7 @@ fn each_port_takes_only_its_own_certificates_and_nobody_is_a_node_among_callers(
         (format!("http://127.0.0.1:{monitor}/metrics"), None, "200"),
         (format!("http://127.0.0.1:{monitor}/learner/view-logs"), None, "403"),
     ] {
-        let shown =
-            certificate.map(|it| format!("--cert {it}.crt --key {it}.key")).unwrap_or_default();
+        let shown = certificate.map_or_default(|it| format!("--cert {it}.crt --key {it}.key"));
         // With HTTP/2, curl 7.88 drops a refusal that arrives before it has sent its body.
         let version = if url.contains(" -d ") { "--http1.1" } else { "" };
         let curl = format!(

@@ -74,6 +74,8 @@ fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() 
     site.kill("machine4");
     shell(&site, "mv machine4.joins machine4");
 
+    // Without machine2 the cluster has no quorum, so it cannot admit machine4. The machine must
+    // ask again when it is started the next time.
     site.kill("machine2");
     launch(&mut site, Path::new(PROGRAM), "machine4");
     site.wait("it asks in vain", || site.log("machine4").contains("no member has admitted"));

@@ -328,7 +328,7 @@ impl AdminService {
                         .get()
                         .map(|path| path.display().to_string()),
                     failed_restore: failed_restore.map(|path| path.to_string()),
-                    restored_with: notes.map(|notes| notes.inputs.clone()).unwrap_or_default(),
+                    restored_with: notes.map_or_default(|notes| notes.inputs.clone()),
                     ..self.brief_with_membership()
                 }
             }

@@ -41,8 +41,7 @@ pub(super) fn metrics_response(
 /// Returns the quality (`q=`) that the `Accept` header gives to `media_type`, from 0 to 1. `text/*`
 /// matches all text types, but `*/*` is ignored.
 fn accept_quality(headers: &HeaderMap, media_type: &str) -> f32 {
-    let family =
-        media_type.split_once('/').map(|(family, _)| format!("{family}/*")).unwrap_or_default();
+    let family = media_type.split_once('/').map_or_default(|(family, _)| format!("{family}/*"));
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let qualities = accepted.flat_map(|list| list.split(',')).filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);

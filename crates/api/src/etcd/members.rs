@@ -109,9 +109,9 @@ impl EtcdCall {
                 // etcd's tools recognize a member that has not started by its empty name.
                 name: if entry.has_started { entry.machine.etcd_name() } else { "" }.to_owned(),
                 peerURLs: vec![config.peer_url(&entry.machine.address).to_string()],
-                clientURLs: machine
-                    .map(|machine| listed_urls((&config, &shared.me), &view, machine, &last_urls))
-                    .unwrap_or_default(),
+                clientURLs: machine.map_or_default(|machine| {
+                    listed_urls((&config, &shared.me), &view, machine, &last_urls)
+                }),
                 isLearner: entry.is_learner_in(epoch.epoch()) && !leaving.contains(entry),
             }
         };

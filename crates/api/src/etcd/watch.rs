@@ -308,7 +308,7 @@ impl WatchCall {
                 let OpenWatch { id, allows_fragments } = self.find_open_watch(id);
                 // Clients resume after the header's revision, so it must not be ahead of the
                 // events.
-                let through = events.last().map(|it| it.entry.modified()).unwrap_or_default();
+                let through = events.last().map_or_default(|it| it.entry.modified());
                 self.writer.events(self.empty_response(id, through), &events, allows_fragments);
                 return Ok(());
             }

@@ -17,5 +17,5 @@ pub(crate) fn report_connection_change(notice: Notice<'_>) {
 /// between its tokens. Replacing them is safe, because JSON strings cannot contain raw line breaks.
 pub(crate) fn json_on_one_line(json: &[u8]) -> Vec<u8> {
     let flat = |byte: &u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte };
-    json.trim_ascii_end().iter().map(flat).chain([b'\n']).collect()
+    json.trim_ascii_end().iter().map(flat).chain(*b"\n").collect()
 }

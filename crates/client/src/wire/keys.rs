@@ -99,7 +99,7 @@ impl<'a> KeyFields<'a> {
     #[must_use]
     pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
         let (key, key_base64) = to_text_or_base64(key);
-        let (value, value_base64) = value.map(to_text_or_base64).unwrap_or_default();
+        let (value, value_base64) = value.map_or_default(to_text_or_base64);
         Self { key, key_base64, value, value_base64, ..Self::default() }
     }
 }

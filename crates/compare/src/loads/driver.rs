@@ -154,7 +154,7 @@ pub(crate) async fn during<T>(
     next: &Rc<Cell<u64>>,
     work: impl Future<Output = Result<T>>,
 ) -> Result<(T, Summary)> {
-    const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+    const YEAR: Duration = Duration::from_hours(365 * 24);
     let from = Instant::now();
     let tally = RefCell::new(Tally::new(Window { from, end: from + YEAR }));
     let load = Rc::new(Load { next: Rc::clone(next), tally });

@@ -55,7 +55,7 @@ pub(crate) enum Situation {
 impl Situation {
     /// How directories and the command line name it.
     pub(crate) fn id(self) -> String {
-        self.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
+        self.to_possible_value().map_or_default(|it| it.get_name().to_owned())
     }
 
     /// How the report names it.

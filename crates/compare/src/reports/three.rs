@@ -45,6 +45,6 @@ fn row(results: &Results, system: System, cell: Cell) -> Option<[String; 7]> {
         ms(median(|it| as_f64(it.p50_us))?),
         ms(median(|it| as_f64(it.p99_us))?),
         us(median(|it| it.cpu_us)?),
-        lead.map(|lead| with_range(lead, times, "**")).unwrap_or_default(),
+        lead.map_or_default(|lead| with_range(lead, times, "**")),
     ])
 }

@@ -21,7 +21,7 @@ use crate::wire::http;
 use crate::wire::messages::RangeRequest;
 
 /// How long a machine may take until it serves.
-const SERVE_TIMEOUT: Duration = Duration::from_secs(900);
+const SERVE_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// How long one read may take meanwhile, and the pause between two.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -275,9 +275,8 @@ impl Config {
         let monitor_port = after_restart("monitor_port", &old_monitor_port, &machine.monitor_port);
         machine.peer_port = peer_port;
         machine.monitor_port = monitor_port;
-        let old_lists = old_machine
-            .map(|old| old.listen_url_lists().map(|(_, urls)| urls.clone()))
-            .unwrap_or_default();
+        let old_lists =
+            old_machine.map_or_default(|old| old.listen_url_lists().map(|(_, urls)| urls.clone()));
         for ((key, urls), old_urls) in machine.listen_url_lists().into_iter().zip(&old_lists) {
             changes.merge_setting(
                 &KeyPath::top(&machine.name).key(key),

@@ -207,7 +207,7 @@ pub fn end_part() -> Vec<u8> {
 
 /// Compresses `payload`, and encodes it as a part of this kind.
 fn encode_part(kind: u8, payload: &[u8]) -> Vec<u8> {
-    let compressed = lz4_flex::compress_prepend_size(payload);
+    let compressed = lz4_flex::block::compress_prepend_size(payload);
     let length = u32::try_from(compressed.len()).expect("a part is far below 4 GiB");
     let mut part = Vec::with_capacity(PART_HEADER_BYTES + compressed.len());
     part.push(kind);
@@ -449,8 +449,9 @@ fn read_part(input: &mut impl Read, at: &mut u64) -> Result<Part, BackupError> {
         .clone()
         .try_get_u32_le()
         .is_ok_and(|length| usize::try_from(length).is_ok_and(|length| length <= PART_BYTES_MAX));
-    let payload =
-        has_valid_size.then(|| lz4_flex::decompress_size_prepended(&compressed).ok()).flatten();
+    let payload = has_valid_size
+        .then(|| lz4_flex::block::decompress_size_prepended(&compressed).ok())
+        .flatten();
     let payload = payload.ok_or_else(|| damaged(begin, "it cannot be decompressed"))?;
     Ok(Part { offset: begin, kind, payload: payload.into() })
 }

@@ -786,7 +786,7 @@ impl Net {
                 }
                 Effect::Reply { answer, .. } => {
                     let from = asked_by.expect("only a request is answered");
-                    let reply = Some(answer.unwrap()).filter(|_| !self.loses(number, from));
+                    let reply = (!self.loses(number, from)).then_some(answer.unwrap());
                     let wait = if reply.is_some() { self.latency() } else { 1000 };
                     self.launch(wait, Flight::End { from, to: number, reply });
                 }

@@ -534,7 +534,7 @@ impl fmt::Display for Description<'_> {
             }
             Event::Chosen { ballot, slot } => write!(f, "slot {slot} is chosen at ballot {ballot}"),
             Event::Refused { ballot, slot, peer } => {
-                let what = slot.map(|slot| format!("slot {slot} at ")).unwrap_or_default();
+                let what = slot.map_or_default(|slot| format!("slot {slot} at "));
                 // An acceptor names the proposer that it refuses. A proposer names the acceptor
                 // that refused it.
                 if *peer == ballot.proposer.node() {

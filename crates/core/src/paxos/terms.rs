@@ -42,7 +42,7 @@ impl Announcer {
         if term == Term::FIRST || last.is_some_and(|(_, until, _)| now < until) {
             return false;
         }
-        let mut repeats = last.map(|(.., repeats)| repeats).unwrap_or_default();
+        let mut repeats = last.map_or_default(|(.., repeats)| repeats);
         let until = now + repeats.wait(FIRST_TERM_REANNOUNCE_DELAY);
         repeats.grow();
         self.0 = Some((term, until, repeats));

@@ -73,7 +73,7 @@ fn copy_bucket(
 ) -> Result<Vec<Pair>, Damage> {
     let mut pairs: Vec<Pair> = Vec::new();
     loop {
-        let after = pairs.last().map(|(key, _)| key.clone()).unwrap_or_default();
+        let after = pairs.last().map_or_default(|(key, _)| key.clone());
         let batch = between_commits(file, |database, attempt| {
             let mut bytes_left = BATCH_BYTES.checked_shr(attempt).unwrap_or(0);
             let mut batch = Vec::new();

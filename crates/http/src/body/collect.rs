@@ -55,7 +55,7 @@ where
         reserve_declared_length(budget, MemoryWaitPolicy::FOREVER, body).await.unwrap_or_default();
     let collected =
         collect_with_budget(budget, MemoryWaitPolicy::FOREVER, permit, body, bytes_max).await?;
-    Ok(collected.map(|(bytes, _)| bytes).unwrap_or_default())
+    Ok(collected.map_or_default(|(bytes, _)| bytes))
 }
 
 /// The memory budget did not grant a permit in time.

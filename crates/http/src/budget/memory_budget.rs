@@ -146,7 +146,7 @@ impl MemoryBudget {
 
     /// Adds `bytes` to `used` if they fit or the budget is unused, and returns whether it did.
     fn try_reserve_bytes(&self, bytes: usize) -> bool {
-        let added = self.used.fetch_update(SeqCst, SeqCst, |used| {
+        let added = self.used.try_update(SeqCst, SeqCst, |used| {
             let sum = used.saturating_add(bytes);
             (used == 0 || sum <= self.bytes_max).then_some(sum)
         });

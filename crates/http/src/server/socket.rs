@@ -104,7 +104,7 @@ impl Write for ServedSocket {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut joined = [0; COALESCED_WRITE_BYTES_MAX];
-        if let Ok(length) = io::Write::write_vectored(&mut &mut joined[..], parts)
+        if let Ok(length) = io::Write::write_vectored(&mut joined.as_mut_slice(), parts)
             && length < COALESCED_WRITE_BYTES_MAX
         {
             return self.poll_write(cx, joined.split_at(length).0);

@@ -16,7 +16,7 @@ use super::{Certificate, Certificates, Secured, TlsMode};
 use crate::stream::Stream;
 
 /// The longest timer for the expiry of a certificate. No connection stays open for longer.
-const EXPIRY_TIMER_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const EXPIRY_TIMER_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Why an open connection must be closed for reasons of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

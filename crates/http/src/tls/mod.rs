@@ -402,7 +402,7 @@ impl Certificates {
         timeout: Duration,
         takes_http2: bool,
     ) -> Option<Stream> {
-        let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
+        let from = stream.peer_addr().map_or_default(|from| from.ip().to_string());
         let mut server = self.node_tls.as_ref()?.server_config.clone();
         if !takes_http2 {
             Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != ALPN_HTTP2);

@@ -122,7 +122,7 @@ impl<'o> Change<'o> {
 
     /// Returns the nodes that the file changes in this way.
     pub(super) fn edited(&self, change: NodeChange) -> Vec<&str> {
-        self.edit.as_ref().map(|edit| edit.names(change)).unwrap_or_default()
+        self.edit.as_ref().map_or_default(|edit| edit.names(change))
     }
 
     /// Returns whether the run adds or removes a node.

@@ -202,7 +202,7 @@ impl AskNodes for Shell<'_> {
         }
         let words = questions.iter().flat_map(|it| [it.deployment, &it.node.name, it.path]);
         let reply = self.capture("", &command("ask_nodes", &words.collect::<Vec<_>>()));
-        let output = reply.map(|reply| reply.stdout).unwrap_or_default();
+        let output = reply.map_or_default(|reply| reply.stdout);
         let bodies = output.split_terminator(RESPONSE_END);
         bodies.map(|body| (!body.is_empty()).then(|| body.to_owned())).collect()
     }

@@ -181,7 +181,7 @@ impl Access {
             "refused": self.credential_file_error(),
             "expiry": self.earliest_certificate_expiry(),
             "renewals": self.certificate_renewals(),
-            "tokens": self.guard().tokens.as_ref().map(Tokens::digest).unwrap_or_default(),
+            "tokens": self.guard().tokens.as_ref().map_or_default(Tokens::digest),
             "users": self.guard().table().map(|table| table.users.len()),
             "obeys_users": self.obeys_users,
             "openings": *self.impersonation_risks.borrow(),

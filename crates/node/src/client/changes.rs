@@ -20,7 +20,7 @@ use crate::audit::{Line, forbidden_keys_in_change};
 use crate::gateway::{Call, WriteReply};
 
 /// Caps the time that a write waits for a leader, so that computing the deadline cannot overflow.
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
+const LEADER_WAIT_MAX: Duration = Duration::from_hours(24);
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -223,6 +223,7 @@ impl LearnerClient {
     }
 
     /// Sends `GET path` to `learner`. The body of the response is cut off after `duration_max`.
+    #[expect(clippy::result_large_err, reason = "a refusal is a response, as large as a success")]
     async fn proxy_to(
         &self,
         learner: LearnerId,
@@ -275,6 +276,7 @@ impl LearnerClient {
     }
 
     /// Sends `GET path` to one learner after the other, until one responds with 200.
+    #[expect(clippy::result_large_err, reason = "a refusal is a response, as large as a success")]
     pub(super) async fn get_from_any_learner(
         &self,
         path: &str,

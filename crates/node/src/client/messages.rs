@@ -15,7 +15,7 @@ use super::kv::LEARNER_MESSAGE_BYTES_MAX;
 pub(super) const LEARNER_SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum duration of a streaming response.
-pub(super) const STREAM_DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const STREAM_DURATION_MAX: Duration = Duration::from_hours(24);
 
 /// A message of up to this size is not charged to the memory budget, so it never waits for other
 /// readers.

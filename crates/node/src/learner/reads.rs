@@ -279,7 +279,7 @@ impl Task {
 
     /// Returns a copy-on-write copy of the key-value store.
     fn store_copy(&self) -> Store {
-        self.learner.log().map(|state_machine| state_machine.store().clone()).unwrap_or_default()
+        self.learner.log().map_or_default(|state_machine| state_machine.store().clone())
     }
 }
 

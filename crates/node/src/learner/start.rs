@@ -101,11 +101,7 @@ impl Task {
         self.epoch = self.learner.epoch();
         self.log_positions = Marks::default();
         self.tail = Tail::after(self.learner.status().delivered_index);
-        let gaps = self
-            .learner
-            .log()
-            .map(|state_machine| state_machine.gaps().clone())
-            .unwrap_or_default();
+        let gaps = self.learner.log().map_or_default(|state_machine| state_machine.gaps().clone());
         self.tail.set_gaps(gaps.clone());
         self.published.gaps.send_replace(gaps);
         self.published.caught_up.send_replace(self.learner.has_caught_up());

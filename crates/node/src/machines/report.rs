@@ -31,7 +31,7 @@ pub fn first_table(shared: &Shared, table: &Table, epoch: &Epoch) -> Vec<TableMa
 /// Describes, for the log, that the removal of the machines with these `numbers` is held.
 pub(crate) fn describe_held_removal(shared: &Shared, numbers: &BTreeSet<u64>) -> String {
     let member_table = shared.member_table();
-    let names = member_table.map(|table| machine_names(table.table(), numbers)).unwrap_or_default();
+    let names = member_table.map_or_default(|table| machine_names(table.table(), numbers));
     format!(
         "the file no longer lists {}, which a call has added; a file alone removes no such machine \
          while it runs, so this edit waits for `paxosd members remove {}`",

@@ -141,7 +141,7 @@ impl Peers {
     /// it.
     #[must_use]
     pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
-        self.relay.as_ref().map(|relay| relay.routes()).unwrap_or_default()
+        self.relay.as_ref().map_or_default(|relay| relay.routes())
     }
 
     /// Returns the leader, if it is reached only through a relay.

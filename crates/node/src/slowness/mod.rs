@@ -56,7 +56,7 @@ impl Slowness {
     }
 
     async fn sample_periodically(&self, trunks: &Trunks) {
-        for tick in 0_u64.. {
+        for tick in 0_u64..=u64::MAX {
             let due = next_tick();
             tokio::time::sleep_until(due).await;
             let now = tokio::time::Instant::now();

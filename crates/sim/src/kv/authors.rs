@@ -32,7 +32,7 @@ pub(super) struct Authors(BTreeMap<Revision, Expected>);
 pub(super) fn signature_of(number: u64, request: &Request, format: FormatVersion) -> Vec<u8> {
     let writer = WRITERS.iter().cycle().nth(usize::try_from(number % 5).unwrap_or(0));
     let is_signed = format >= FormatVersion::AUTHORS && request.may_change_keys();
-    writer.filter(|_| is_signed).map(|writer| writer.to_signature()).unwrap_or_default()
+    writer.filter(|_| is_signed).map_or_default(|writer| writer.to_signature())
 }
 
 impl Authors {
@@ -58,7 +58,7 @@ impl Authors {
             let signature = author.writer().to_signature();
             let found = Expected { time_ms: author.time_ms(), signature };
             let recorded = self.0.range(..=version.modified()).next_back();
-            let expected = recorded.map(|(_, expected)| expected.clone()).unwrap_or_default();
+            let expected = recorded.map_or_default(|(_, expected)| expected.clone());
             check(found == expected, "a version has the author that the log gives it", || {
                 format!("{version:?} has the author {author:?}, but the log says {expected:?}")
             })

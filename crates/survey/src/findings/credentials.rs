@@ -86,8 +86,7 @@ impl ClusterView<'_> {
             let user = user.map_or("unknown users".to_owned(), |name| {
                 format!("the user `{}`", name.escape_debug())
             });
-            let from =
-                address.map(|address| format!(", for example from {address}")).unwrap_or_default();
+            let from = address.map_or_default(|address| format!(", for example from {address}"));
             let text = format!("Logins of {user} keep failing: {count} so far{from}.");
             finding(Kind::LoginsFail, &nodes, text, advice).with_value(count)
         });

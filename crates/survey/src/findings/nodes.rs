@@ -25,7 +25,7 @@ impl ClusterView<'_> {
     /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. A
     /// missing quorum or leader is reported separately.
     pub(super) fn is_waiting_for_cluster(&self, node: &QueriedNode) -> bool {
-        let failed = node.report().map(|report| &report.failed_checks[..]).unwrap_or_default();
+        let failed = node.report().map_or_default(|report| &report.failed_checks[..]);
         let is_new = node.state().is_some_and(|state| state.delivered_slot == Some(0));
         let needs_others =
             |name: &str| name == EPOCH_CHECK_NAME || is_new && name == CAUGHT_UP_CHECK_NAME;
@@ -38,7 +38,7 @@ impl ClusterView<'_> {
         // Skip nodes that are already reported as having lost or mixed-up data directories, because
         // the advice for a single node would mislead.
         let explained = self.mixed_directories_finding().or_else(|| self.acceptors_lost_finding());
-        let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
+        let explained = explained.map_or_default(|finding| finding.nodes);
         for node in self.nodes.iter().filter(|node| !explained.contains(&node.target.name)) {
             match &node.result {
                 Err(QueryFailure::Foreign(other)) => {

@@ -27,7 +27,7 @@ const RESPONSE_START_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum lifetime of one stream. After it, a new stream continues from the last event.
-const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const STREAM_LIFETIME_MAX: Duration = Duration::from_hours(24);
 
 /// How many events may wait to be printed.
 const UNPRINTED_UPDATES_MAX: usize = 256;
@@ -167,7 +167,7 @@ fn no_response_error(pages: Vec<PageResult>) -> Failure {
     let failures = pages.into_iter().filter_map(Result::err);
     let why = match failures.min_by_key(|failure| failure.exit != Exit::Refused) {
         Some(refusal) if refusal.exit == Exit::Refused => return refusal,
-        other => other.map(|failure| failure.message).unwrap_or_default(),
+        other => other.map_or_default(|failure| failure.message),
     };
     let message = match count {
         1 => why,
@@ -257,7 +257,7 @@ async fn fetch_event_pages(sources: &[EventSource], args: &LogsArgs) -> Vec<Page
         (None, None) => DEFAULT_EVENTS_PER_NODE,
         (None, Some(_)) => u32::MAX,
     };
-    let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
+    let since = args.since.map_or_default(|since| format!("&since={since}"));
     let query = format!("limit={limit}{since}");
     let mut requests = JoinSet::new();
     for (position, source) in sources.iter().cloned().enumerate() {

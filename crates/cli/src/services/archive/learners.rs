@@ -194,8 +194,7 @@ impl Learners for LearnersClient<'_> {
         let to = URL_SAFE_NO_PAD.encode(&self.archive_url);
         let path = || {
             let age_ms = age_ms.map(|age| u128::from(age) + round_at.elapsed().as_millis());
-            let report =
-                age_ms.map(|age_ms| format!("&age_ms={age_ms}&to={to}")).unwrap_or_default();
+            let report = age_ms.map_or_default(|age_ms| format!("&age_ms={age_ms}&to={to}"));
             format!("/backup/increment?after={tip}{report}")
         };
         self.request_from_any_learner(path, FIRST_ATTEMPT_TIMEOUT, LEARNER_RESPONSE_TIMEOUT)

@@ -20,7 +20,7 @@ use self::hosts::LOOPBACK_HOSTS;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 /// How many days the CA's certificate is valid.
 pub(crate) const CA_VALIDITY_DAYS: u32 = 10 * 365;
@@ -147,7 +147,7 @@ pub(crate) fn certificate_subjects<'a>(
     let find = |name: &'a String| {
         let machine = config.machine(name);
         let host = machine.map(|it| &*it.host).or_else(|| Some(&config.named(name)?.host));
-        let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
+        let nodes = machine.map_or_default(|it| it.node_names().into());
         CertificateSubject {
             name,
             machine_node_names: nodes,

@@ -46,7 +46,7 @@ pub(super) fn gather_start_inputs(
     let address = address
         .or_else(|| Some(listed?.own_and_other_addresses().0?.1))
         .or(named.map(|it| it.1.clone()));
-    let lines = listed.map(Members::initial_addresses).unwrap_or_default();
+    let lines = listed.map_or_default(Members::initial_addresses);
     let has_address_of_another = own
         .zip(address)
         .is_some_and(|(own, it)| is_address_of_another((&own, &others), &it, &lines));

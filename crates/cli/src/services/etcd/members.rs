@@ -406,7 +406,7 @@ impl Members {
             .machines(false)
             .into_iter()
             .find(|machine| machine.number == self.own_machine_number());
-        own.map(|it| it.name).unwrap_or_default()
+        own.map_or_default(|it| it.name)
     }
 
     /// Returns this member's machine number: the number that the cluster assigned, or else the

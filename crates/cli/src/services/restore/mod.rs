@@ -144,7 +144,7 @@ impl FoundingLearner {
             return "The keys continue with the next revision, which callers may have seen before."
                 .to_owned();
         }
-        let above = seen.map(|revision| format!(" above {revision}")).unwrap_or_default();
+        let above = seen.map_or_default(|revision| format!(" above {revision}"));
         let mut text = format!(
             "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
         );

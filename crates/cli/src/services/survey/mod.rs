@@ -455,14 +455,14 @@ fn store_size_summary(cluster: &Cluster) -> Option<String> {
         size(keys.history_bytes),
         keys.compacted_revision.max(1),
         keys.revision,
-        free.map(|free| format!(" Free disk: at least {}.", size(free))).unwrap_or_default(),
+        free.map_or_default(|free| format!(" Free disk: at least {}.", size(free))),
     ))
 }
 
 /// Formats the cluster's state as tab-separated records for shell scripts, as
 /// `docs/reference/cli.md` specifies. Add new fields only at the end of a record.
 pub(crate) fn format_script_records(cluster: &Cluster) -> String {
-    let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
+    let number = |number: Option<u64>| number.map_or_default(|it| it.to_string());
     let Votes { need, have, missing } = &cluster.quorum;
     let leader = cluster.leader.iter().map(|leader| tab_separated_line(&["leader", &leader.name]));
     let quorum = tab_separated_line(&["quorum", &need.to_string(), &have.to_string()]);

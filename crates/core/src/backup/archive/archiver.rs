@@ -22,7 +22,7 @@ use crate::types::planted::{Bug, planted};
 
 /// Once the current backup chain is this old, the archiver begins a new chain with a new full
 /// backup.
-const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const CHAIN_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// Limits the length of a backup chain, which is a full backup (its base) followed by increments.
 /// The archiver begins a new chain once the increments together exceed this multiple of the base's

@@ -161,7 +161,7 @@ impl TableFollower {
         observed: &Observation,
     ) -> Vec<ProposerId> {
         let table = context.member_table.filter(|table| table.edit().is_empty());
-        let reports = table.map(|table| foreign_held_edit(table, observed)).unwrap_or_default();
+        let reports = table.map_or_default(|table| foreign_held_edit(table, observed));
         reports.into_keys().map(ProposerId).collect()
     }
 

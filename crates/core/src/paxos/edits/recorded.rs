@@ -109,9 +109,9 @@ impl KnownFile {
             // older binary would never publish the report that `disagrees` checks.
             let disagrees = |node: &NodeId| disagrees(node) && !others.proposers.contains(node);
             let first = self.listing_at_start.filter(|_| self.record.is_none());
-            let unconfirmed_by = first
-                .map(|listing| proposers_blocking_majority(listing, &present, disagrees))
-                .unwrap_or_default();
+            let unconfirmed_by = first.map_or_default(|listing| {
+                proposers_blocking_majority(listing, &present, disagrees)
+            });
             return seen_plan.map(|plan| FilePlan { unconfirmed_by, ..plan });
         };
         let next = self.apply_difference(recorded, &after_seen);

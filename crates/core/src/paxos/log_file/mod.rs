@@ -196,7 +196,7 @@ impl<S: Storage> LogFile<S> {
         checkpoint: Option<Checkpoint>,
     ) -> Result<(Self, Kept), JournalError> {
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        let start = checkpoint.as_ref().map(|saved| saved.start.clone()).unwrap_or_default();
+        let start = checkpoint.as_ref().map_or_default(|saved| saved.start.clone());
         let checkpoint_slot =
             checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.state_machine.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.state_machine));

@@ -158,7 +158,7 @@ impl<S: Storage> LogFile<S> {
             && cuts.segments_since_last_cut(here) >= self.kv_write_segments_to_keep().max(1)
             && here.slot > cuts.last().slot
             && self.would_moving_start_free_space(here);
-        let cut = Some(here).filter(|_| is_for_keys || self.needs_cut(here, keep));
+        let cut = (is_for_keys || self.needs_cut(here, keep)).then_some(here);
         if let Some(cut) = cut {
             cuts.add(cut);
         }

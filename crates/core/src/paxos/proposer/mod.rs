@@ -165,7 +165,7 @@ impl Proposer {
     /// result to [`Proposer::on_format_reply`].
     #[doc(hidden)]
     pub fn take_format_queries(&mut self) -> Vec<FormatQuery> {
-        self.phase.as_leading_mut().map(phase::Leading::take_format_queries).unwrap_or_default()
+        self.phase.as_leading_mut().map_or_default(phase::Leading::take_format_queries)
     }
 
     /// Handles the `reply` to `query`. Call [`Proposer::flush`] afterwards.

@@ -65,7 +65,7 @@ impl LinkTransport {
             }
             let carrier = dial_new().await?;
             route_state.is_peer_older_release = carrier.trunk().is_none();
-            route_state.trunk = carrier.trunk().map(Arc::downgrade).unwrap_or_default();
+            route_state.trunk = carrier.trunk().map_or_default(Arc::downgrade);
             return Ok(carrier);
         };
         drop(route_state);

@@ -52,7 +52,7 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
         // In a directory that `paxosd init` created, renewing the certificates of all nodes also
         // renews those of the callers.
         let callers = directory.config_file().filter(|_| args.nodes.is_empty());
-        let callers = callers.map(|_| callers_with_certificates(dir)).unwrap_or_default();
+        let callers = callers.map_or_default(|_| callers_with_certificates(dir));
         issue_for_nodes(args, &directory, &config, &callers)?
     } else {
         issue_for_callers(args, dir, &config)?

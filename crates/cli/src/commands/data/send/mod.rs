@@ -70,8 +70,8 @@ fn describe_outcome(is_in_doubt: bool, what: &str) -> String {
 }
 
 fn success_message(sent: Appended) -> String {
-    let slot = sent.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
-    let request = sent.request_id.map(|id| format!(", request {id}")).unwrap_or_default();
+    let slot = sent.slot.map_or_default(|slot| format!(", slot {slot}"));
+    let request = sent.request_id.map_or_default(|id| format!(", request {id}"));
     format!("ok: index {}{slot}{request}", sent.index)
 }
 

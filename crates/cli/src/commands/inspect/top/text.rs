@@ -78,8 +78,7 @@ fn describe_store(store: StoreSize) -> String {
         size(store.bytes),
         size(store.bytes_max),
         size(store.history_bytes),
-        list.map(|values| format!(" List: {}.", count_with_noun(values, "value")))
-            .unwrap_or_default(),
+        list.map_or_default(|values| format!(" List: {}.", count_with_noun(values, "value"))),
     )
 }
 

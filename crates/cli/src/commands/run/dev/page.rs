@@ -244,7 +244,7 @@ impl PageServer {
         };
         let body = read_json(&mut request, &limit).await?;
         let key = request.headers().get(IDEMPOTENCY_KEY_HEADER);
-        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = request.uri().query().map_or_default(|query| format!("?{query}"));
         let timeout =
             Duration::from_millis(self.config.client.timeout_ms) + EXTRA_WAIT_AFTER_NODE_TIMEOUT;
         let paused = self.paused_nodes.lock().clone();

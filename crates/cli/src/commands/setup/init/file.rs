@@ -195,7 +195,7 @@ fn new_machine_lines(
 
 fn machine_line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
     let host = yaml_quoted(host);
-    let ids = ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default();
+    let ids = ids.map_or_default(|ids| format!(", ids: {ids:?}"));
     format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
 }
 

@@ -295,7 +295,7 @@ impl Formation {
         let Some((_, first)) = self.restored_learners.first_key_value() else { return Ok(None) };
         match self.restored_learners.iter().find(|(_, epoch)| *epoch != first) {
             Some((learner, _)) => Err(*learner),
-            None => Ok(Some(first).filter(|_| !planted(Bug::FormBesideRestored))),
+            None => Ok((!planted(Bug::FormBesideRestored)).then_some(first)),
         }
     }
 

@@ -95,18 +95,18 @@ impl Phase {
 
     /// Returns how long each acceptor takes to vote. Only a leader knows that.
     pub(super) fn vote_times(&self, shared: &Shared) -> BTreeMap<AcceptorId, Duration> {
-        self.as_leading().map(|leading| leading.vote_times(shared)).unwrap_or_default()
+        self.as_leading().map_or_default(|leading| leading.vote_times(shared))
     }
 
     /// Returns [`Self::vote_times`], with the time that the writes can have waited in the links.
     pub(super) fn vote_medians(&self, shared: &Shared) -> VoteMedians {
-        let link_delay = self.as_leading().map(Leading::link_delay).unwrap_or_default();
+        let link_delay = self.as_leading().map_or_default(Leading::link_delay);
         VoteMedians { times: self.vote_times(shared), link_delay }
     }
 
     /// Returns the delay that this proposer's own load can explain. Only a leader has load.
     fn delay_by_load(&self, shared: &Shared) -> LoadDelay {
-        self.as_leading().map(|leading| leading.delay_by_load(shared)).unwrap_or_default()
+        self.as_leading().map_or_default(|leading| leading.delay_by_load(shared))
     }
 
     /// Handles the timers of the current phase that are due at `now`.

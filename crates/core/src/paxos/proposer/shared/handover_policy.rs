@@ -15,7 +15,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(30);
 /// Each further handover makes the pause this many times as long, up to [`PAUSE_MAX`].
 const PAUSE_GROWTH_FACTOR: u32 = 4;
 
-const PAUSE_MAX: Duration = Duration::from_secs(2 * 3600);
+const PAUSE_MAX: Duration = Duration::from_hours(2);
 
 /// The pauses start from the beginning if there was no handover for this long after the last pause.
 const FORGET_PAUSES_AFTER: Duration = Duration::from_secs(3600);

@@ -387,7 +387,7 @@ impl Text {
             ValueFormat::Event => format!("id: {}\ndata: {{", self.id_of(value)),
         };
         let index = value.index;
-        let key = key.map(|key| key + ",").unwrap_or_default();
+        let key = key.map_or_default(|key| key + ",");
         piece.extend_from_slice(format!("{start}\"index\":{index},{key}\"value\":").as_bytes());
     }
 
