@@ -12,6 +12,8 @@ mod rules;
 mod set;
 mod volumes;
 
+use std::assert_matches;
+
 use paxosd::cli::args::{Cli, Verb};
 use rules::{Flavour, complaints};
 use set::Set;
@@ -109,7 +111,7 @@ fn backups_are_made_and_restored_by_pods_like_the_nodes() {
     let Verb::Restore(restored) = verb_of(&restore[1]) else { panic!("no restore") };
     assert!(base().0.contains(&restore[0]), "the volume of a learner");
     assert_eq!(made.file, restored.file);
-    assert!(matches!(verb_of(&Set::parse(&read("k8s/more/archive.yaml")).0[0]), Verb::Archive(_)));
+    assert_matches!(verb_of(&Set::parse(&read("k8s/more/archive.yaml")).0[0]), Verb::Archive(_));
 }
 
 /// What the pod of `job` does.

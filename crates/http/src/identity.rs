@@ -375,6 +375,7 @@ fn misdirected_error(other: &OtherCluster) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -459,7 +460,7 @@ mod tests {
         .await;
         let client = HttpClient::new(&CLIENT_LIMITS).within(cluster("orders", None));
         let error = client.get(&ignores_cluster.address, "/", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, ClientError::OtherCluster { is_refused: false, .. }), "{error}");
+        assert_matches!(error, ClientError::OtherCluster { is_refused: false, .. });
         assert!(!error.is_certainly_not_sent());
         ignores_cluster.stop().await;
     }
@@ -520,7 +521,7 @@ mod tests {
         old.stop().await;
         let (other, _) = old_node("orders", Some(&address)).await;
         let error = client.get(&address, "/", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, ClientError::OtherCluster { .. }), "{error}");
+        assert_matches!(error, ClientError::OtherCluster { .. });
         other.stop().await;
     }
 

@@ -143,6 +143,8 @@ pub(super) fn set_socket_options(stream: &TcpStream, stall_timeout: Duration) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -183,8 +185,8 @@ mod tests {
             bind(&Address::new(host, 0)).await.unwrap();
         }
         let error = bind(&Address::new("192.0.2.1", 0)).await.unwrap_err();
-        assert!(matches!(error, BindError::NotThisMachine { .. }), "{error}");
+        assert_matches!(error, BindError::NotThisMachine { .. });
         let error = bind(&Address::new("no such name", 0)).await.unwrap_err();
-        assert!(matches!(error, BindError::Resolve { .. }), "{error}");
+        assert_matches!(error, BindError::Resolve { .. });
     }
 }

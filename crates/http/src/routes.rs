@@ -150,6 +150,8 @@ pub type Found<'router, 'path, T> = RouteMatch<'router, 'path, T>;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use hyper::header::ALLOW;
 
     use super::*;
@@ -180,7 +182,7 @@ mod tests {
         assert_eq!(*table.find(&Method::GET, "/").unwrap().endpoint, "root");
         assert_eq!(*table.find(&Method::GET, "/gossip/nodes/").unwrap().endpoint, "nodes");
         assert_eq!(table.find(&Method::GET, "/values/1/").unwrap().param("index"), Some("1"));
-        assert!(matches!(table.find(&Method::GET, "/send//"), Err(Missed::Path)));
+        assert_matches!(table.find(&Method::GET, "/send//"), Err(Missed::Path));
         let keys = Router::new([(Method::GET, "/keys/{*key}", ())]).unwrap();
         assert_eq!(keys.find(&Method::GET, "/keys//").unwrap().param("key"), Some("/"));
     }
@@ -208,8 +210,8 @@ mod tests {
     #[test]
     fn a_table_with_a_clash_is_refused() {
         let twice = Router::new([(Method::GET, "/a", 1), (Method::GET, "/a", 2)]);
-        assert!(matches!(twice, Err(RouteError::Twice { .. })));
+        assert_matches!(twice, Err(RouteError::Twice { .. }));
         let clash = Router::new([(Method::GET, "/{a}", 1), (Method::GET, "/{b}", 2)]);
-        assert!(matches!(clash, Err(RouteError::Pattern { .. })));
+        assert_matches!(clash, Err(RouteError::Pattern { .. }));
     }
 }

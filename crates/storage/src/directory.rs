@@ -321,6 +321,8 @@ fn describe_lock_holder(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use paxosd_core::paxos::journal::{Generation, Storage};
     use paxosd_core::types::NodeId;
 
@@ -361,7 +363,7 @@ mod tests {
         drop(first);
         let error = Directory::open(&path, &acceptor(4)).unwrap_err();
         let holder = format!("(process {} on {})", std::process::id(), hostname());
-        assert!(matches!(error, DiskError::InUse { .. }), "{error}");
+        assert_matches!(error, DiskError::InUse { .. });
         assert!(error.to_string().ends_with(&holder), "{error} does not end with {holder}");
         drop(segments);
         Directory::open(&path, &acceptor(4)).unwrap();
@@ -402,7 +404,7 @@ mod tests {
         drop(directory);
         fs::remove_file(path.join(IDENTITY_FILE)).unwrap();
         let error = Directory::open(&path, &acceptor(4)).unwrap_err();
-        assert!(matches!(error, DiskError::Unidentified { found: "segments", .. }), "{error}");
+        assert_matches!(error, DiskError::Unidentified { found: "segments", .. });
     }
 
     #[test]
@@ -414,7 +416,7 @@ mod tests {
         for damage in [text.replace("\"format\": 2", "\"format\": 1"), text[..40].to_owned()] {
             fs::write(&file, damage).unwrap();
             let error = Directory::open(&path, &acceptor(4)).unwrap_err();
-            assert!(matches!(error, DiskError::Damaged { .. }), "{error}");
+            assert_matches!(error, DiskError::Damaged { .. });
         }
         fs::write(&file, r#"{"format": 1, "of": "another time"}"#).unwrap();
         let error = Directory::open(&path, &acceptor(4)).unwrap_err();
@@ -438,7 +440,7 @@ mod tests {
             fs::write(&file, &corrupted).unwrap();
             match read_identity(&path, &acceptor(4)) {
                 Ok(found) => assert_eq!(found, Some(storage), "{}", corrupted.escape_ascii()),
-                Err(error) => assert!(matches!(error, DiskError::Damaged { .. }), "{error}"),
+                Err(error) => assert_matches!(error, DiskError::Damaged { .. }),
             }
         }
     }

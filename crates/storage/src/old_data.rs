@@ -87,6 +87,7 @@ fn check_is_plain_subdirectory(path: &Path, parent: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
     use std::os::unix::fs::symlink;
 
@@ -106,10 +107,10 @@ mod tests {
             fs::create_dir_all(path(folder)).unwrap();
         }
         let lock = || OldData::lock(dir.path(), &[]);
-        assert!(matches!(lock(), Err(DiskError::InUse { .. })));
+        assert_matches!(lock(), Err(DiskError::InUse { .. }));
         drop(running);
         symlink("backups", path("acceptor8")).unwrap();
-        assert!(matches!(lock(), Err(DiskError::Io { act: "move", .. })));
+        assert_matches!(lock(), Err(DiskError::Io { act: "move", .. }));
         fs::remove_file(path("acceptor8")).unwrap();
 
         let table = path("table");

@@ -426,6 +426,7 @@ impl Read for BackupStream {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
     use std::time::SystemTime;
 
@@ -707,7 +708,7 @@ mod tests {
         );
 
         let behind = old.find_after(Some(delivered.get())).unwrap_err();
-        assert!(matches!(behind, SurvivorsError::Behind { .. }), "{behind}");
+        assert_matches!(behind, SurvivorsError::Behind { .. });
 
         // Recoveries that skip to different indices must produce different epochs.
         old.lose("acceptor4");
@@ -762,7 +763,7 @@ mod tests {
         fs::remove_file(path.join("identity.json")).unwrap();
         for place in [old.dir.path(), &path] {
             let error = Survivors::find(&[place.to_owned()], None, 7).unwrap_err();
-            assert!(matches!(error, SurvivorsError::Unidentified { .. }), "{error}");
+            assert_matches!(error, SurvivorsError::Unidentified { .. });
             assert!(error.to_string().contains("learner7 contains segments"), "{error}");
         }
     }
@@ -785,18 +786,18 @@ mod tests {
         let old = OldCluster::with(3);
         old.learner(7, 0, 3);
         let error = old.find().unwrap_err();
-        assert!(matches!(error, SurvivorsError::Majority { here: 3, all: 3 }), "{error}");
+        assert_matches!(error, SurvivorsError::Majority { here: 3, all: 3 });
         let other = OldCluster::with(3);
         other.learner(8, 0, 3);
         let places = [&old, &other].map(|it| it.dir.path().to_owned());
         let error = Survivors::find(&places, None, 7).unwrap_err();
-        assert!(matches!(error, SurvivorsError::Strangers { .. }), "{error}");
+        assert_matches!(error, SurvivorsError::Strangers { .. });
         let empty = tempfile::tempdir().unwrap();
         let error = Survivors::find(&[empty.path().to_owned()], None, 7).unwrap_err();
-        assert!(matches!(error, SurvivorsError::NoNode { .. }), "{error}");
+        assert_matches!(error, SurvivorsError::NoNode { .. });
         let running = open(old.dir.path(), 7, Role::Learner);
         let error = old.find().unwrap_err();
-        assert!(matches!(error, SurvivorsError::Disk(DiskError::InUse { .. })), "{error}");
+        assert_matches!(error, SurvivorsError::Disk(DiskError::InUse { .. }));
         drop(running);
     }
 }

@@ -245,6 +245,8 @@ fn delete_contents(dir: &Path) -> Result<(), DiskError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use paxosd_core::backup::skip;
     use paxosd_core::kv::{Op, Put, Request, Txn};
     use paxosd_core::paxos::state_machine::Outcome;
@@ -346,7 +348,7 @@ mod tests {
         assert_eq!(repeated, Outcome::Repeated { first: Index::new(1), last: Index::new(2) });
         let newest = Some(state_machine.index().get());
         let behind = restore_to(Path::new("nowhere"), &bytes, newest).unwrap_err();
-        assert!(matches!(behind, RestoreError::Behind { .. }), "{behind}");
+        assert_matches!(behind, RestoreError::Behind { .. });
     }
 
     #[test]
@@ -395,11 +397,11 @@ mod tests {
         let path = dir.path().join("learner1");
         let (bytes, _) = backup_of(8);
         let error = restore_to(&path, &bytes[..bytes.len() - 1], None).unwrap_err();
-        assert!(matches!(error, RestoreError::Backup(BackupError::Cut { .. })), "{error}");
+        assert_matches!(error, RestoreError::Backup(BackupError::Cut { .. }));
         assert!(!path.exists());
         restore_to(&path, &bytes, None).unwrap();
         let again = restore_to(&path, &bytes, None).unwrap_err();
-        assert!(matches!(again, RestoreError::Occupied { .. }), "{again}");
+        assert_matches!(again, RestoreError::Occupied { .. });
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().path()).collect();
         assert_eq!(left, [path]);
     }

@@ -1,5 +1,6 @@
 //! `paxosd lock`: one command at a time, on whatever machine, and none without the lock.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
@@ -240,7 +241,7 @@ fn process_1_frees_the_lock_and_another_user_does_not_outlive_it() {
         let ending = format!("{script} until [ -e up ]; do sleep 0.1; done; rm up; kill -TERM 1");
         let mut first = start(&cluster, &[&line[..], &[&ending]].concat(), Stdio::null());
         let code = code_in_time(&cluster, &mut first);
-        assert!(matches!(code, Some(0 | 143)), "{code:?}");
+        assert_matches!(code, Some(0 | 143));
         assert_eq!(queue(&cluster, "a"), [""; 0]);
     }
     let script = "exec setpriv --reuid 65534 sh -c 'echo $$; exec sleep 50' > other";

@@ -1,5 +1,7 @@
 //! Transactions that append to the list, and writes of keys under an `Idempotency-Key`.
 
+use std::assert_matches;
+
 use hyper::Method;
 use serde_json::{Value, json};
 use testkit::http::HttpResponse;
@@ -218,11 +220,11 @@ fn a_released_node_never_applies_half_of_a_transaction() {
 fn refuses_appends(cluster: &Cluster) -> HttpResponse {
     let txn = json!({ "then": [put("half", "1"), append("x")] });
     let refused = cluster.client(1).post("/txn", &txn).unwrap();
-    assert!(matches!(refused.status, 400 | 503), "{}", refused.json);
+    assert_matches!(refused.status, 400 | 503, "{}", refused.json);
     let plain = json!({ "then": [put("half", "1")] });
     for line in [format!("txn {txn}"), format!("txn --key k {plain}")] {
         let output = command(cluster, &line).output().unwrap();
-        assert!(matches!(output.status.code(), Some(3 | 4)), "{line}: {output:?}");
+        assert_matches!(output.status.code(), Some(3 | 4), "{line}: {output:?}");
     }
     for revision in [2, 3] {
         let ignored = keyed(cluster, 1, "PUT /keys/a", "k", "1");

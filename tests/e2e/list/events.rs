@@ -1,5 +1,6 @@
 //! Values of the list with names: how they are appended, read, followed and consumed.
 
+use std::assert_matches;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
@@ -215,7 +216,7 @@ fn of_two_consumers_only_one_commits_an_event() {
             let event = Op::event([0xff, number], &number).unwrap();
             client.txn(&Txn::new().then(event)).await.unwrap();
             let (mine, late) = (first.next().await.unwrap(), second.next().await.unwrap());
-            assert!(matches!(&*late.events, [it] if *it.key == [0xff, number]), "{late:?}");
+            assert_matches!(&*late.events, [it] if *it.key == [0xff, number], "{late:?}");
             let work = || Txn::new().then(Op::put("done", ""));
             first.commit(&mine, work().or_else(Op::get("done"))).await.unwrap_err();
             assert!(first.commit(&mine, work()).await.unwrap());

@@ -1,6 +1,7 @@
 //! Clusters with a past: grown from one machine, whose founder is replaced, and whose secrets have
 //! changed. An archiver has run since the first day, with the address of the founder.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -109,7 +110,7 @@ pub(super) fn peers_admit(group: &Group, folder: &str) -> usize {
         let key = fs::read_to_string(group.site.path(folder).join("node.key")).unwrap();
         let header = format!("authorization: Bearer {}", key.trim());
         let status = raw::call(port, "GET", "/keys", &[&header], b"").status;
-        assert!(matches!(status, 200 | 403), "a peer port answers a key with {status}");
+        assert_matches!(status, 200 | 403, "a peer port answers a key with {status}");
         status == 200
     };
     group.members.iter().filter(|it| admits(it.peer_port)).count()

@@ -1,5 +1,6 @@
 //! The members of the new cluster come from etcd's data, whatever the flags list.
 
+use std::assert_matches;
 use std::path::Path;
 
 use rustix::process::Signal;
@@ -26,7 +27,7 @@ fn a_grown_cluster_keeps_its_members_and_its_users() {
     group.start_paxosd(0, "");
     group.wait_for_log(0, "does not respond");
     let put = put_request("anonymous", "x");
-    assert!(matches!(group.client_at(0, None).call("kv/put", &put), Err(Failure::Unknown(_))));
+    assert_matches!(group.client_at(0, None).call("kv/put", &put), Err(Failure::Unknown(_)));
     group.start_paxosd(2, "");
     group.start_paxosd(1, "");
     group.assert_all_serve(Some("root"));

@@ -79,6 +79,7 @@ pub(super) const DEFAULT_CONFIG_FILE: &str = "config/cluster.yaml";
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::path::PathBuf;
 
     use clap::Command;
@@ -165,7 +166,7 @@ mod tests {
         {
             let CliSubcommand::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
             assert_eq!(dev.data, PathBuf::from("d"));
-            assert!(matches!(dev.order, Some(Order::Kill { name }) if name == "a"));
+            assert_matches!(dev.order, Some(Order::Kill { name }) if name == "a");
         }
         let CliSubcommand::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else {
             panic!("not dev")

@@ -1,6 +1,7 @@
 //! Tests of gossip between several nodes, with a simulated network and clock. Seeds determine lost
 //! messages and partitions.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -227,7 +228,7 @@ fn a_message_in_the_simple_form_is_accepted() {
     let (answer, events) = ask(&mut gossip, 0, GossipMessage::parse(body).unwrap());
     let reply = answer.unwrap();
     assert_eq!((reply.status.as_str(), reply.updates, reply.node_count), ("ok", 1, 4));
-    assert!(matches!(&events[..], [Event::Joined { member }] if member.id.get() == 12));
+    assert_matches!(&events[..], [Event::Joined { member }] if member.id.get() == 12);
     // A `leader_id` without a ballot has no effect.
     assert_eq!(gossip.leader(), None);
 }
@@ -331,7 +332,7 @@ fn old_gossip_does_not_bring_back_a_forgotten_node_but_a_restart_does() {
     assert!(changes(out).contains(&Event::Forgotten { id: id_of(50) }));
     assert_eq!(tell(&mut gossip, 21, gossip_about_50(1, 5)), []);
     assert_eq!(tell(&mut gossip, 21, gossip_about_50(0, 9)), []);
-    assert!(matches!(tell(&mut gossip, 22, gossip_about_50(2, 1))[..], [Event::Joined { .. }]));
+    assert_matches!(tell(&mut gossip, 22, gossip_about_50(2, 1))[..], [Event::Joined { .. }]);
 }
 
 #[test]

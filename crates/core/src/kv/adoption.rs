@@ -193,6 +193,8 @@ fn default_quota_for(bytes: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::kv::{KeyRange, Op, Put, Range, Refusal, Request, Txn};
 
@@ -253,7 +255,7 @@ mod tests {
             &[("a", good, ""), ("a", good, "")],
             &[("a", head(2, 90, 2, 0), ""), ("b", good, "")],
         ] {
-            assert!(matches!(adopted(keys), Err(AdoptionError::Key(_))), "{keys:?}");
+            assert_matches!(adopted(keys), Err(AdoptionError::Key(_)), "{keys:?}");
         }
         assert_eq!(adopted(&[("a", head(2, 90, 2, 0), ""); 2]), Err(AdoptionError::Twice));
         let high = Revision::new(IMPORTED_REVISION_MAX + 1);
@@ -272,7 +274,7 @@ mod tests {
         };
         assert_eq!(finish(None).unwrap().quota(), Some(Quota::NEW));
         assert_eq!(finish(Some(4 << 20)).unwrap().usage().total_bytes_max, 4 << 20);
-        assert!(matches!(finish(Some(1 << 20)), Err(AdoptionError::NoSpace { .. })));
+        assert_matches!(finish(Some(1 << 20)), Err(AdoptionError::NoSpace { .. }));
     }
 
     #[test]

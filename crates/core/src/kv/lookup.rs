@@ -186,6 +186,8 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::{Delete, Limits, Op, Put, Request};
     use super::*;
 
@@ -203,15 +205,15 @@ mod tests {
         let read = |limit| {
             store.look_up(&Lookup::Range(Range { limit, ..Range::of(keys.clone()) })).content
         };
-        assert!(matches!(read(Some(63)), LookupContent::Range(_)));
-        assert!(matches!(read(None), LookupContent::Refused(Refusal::AnswerTooLarge)));
-        assert!(matches!(store.look_up(&Lookup::Hash(None)).content, LookupContent::Hash(1..)));
+        assert_matches!(read(Some(63)), LookupContent::Range(_));
+        assert_matches!(read(None), LookupContent::Refused(Refusal::AnswerTooLarge));
+        assert_matches!(store.look_up(&Lookup::Hash(None)).content, LookupContent::Hash(1..));
 
         let delete = Op::Delete(Delete { keys: keys.clone(), returns_previous: false });
         store.apply(&Request::Txn(Txn::of(vec![delete]))).unwrap();
         let watch = Watch { with_previous: true, ..Watch::of(keys) };
         let found = store.events_from(&watch, store.revision(), 1);
-        assert!(matches!(found.content, LookupContent::Refused(Refusal::Compacted)));
+        assert_matches!(found.content, LookupContent::Refused(Refusal::Compacted));
         assert_eq!(found.compacted, store.revision().next());
     }
 }

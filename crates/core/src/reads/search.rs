@@ -446,6 +446,8 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(5);
@@ -467,7 +469,7 @@ mod tests {
         let learner = Candidate::new(LearnerId(NodeId::new(1).unwrap()), true, false);
         let mut search =
             Search::new(at(0), Read::new(&[Route::Link], true, TIMEOUT), vec![learner]);
-        assert!(matches!(search.step(at(0), false), Step::Ask(first) if first.timeout == HEDGE));
+        assert_matches!(search.step(at(0), false), Step::Ask(first) if first.timeout == HEDGE);
     }
 
     #[test]

@@ -193,6 +193,8 @@ impl fmt::Display for Ledger {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const STORED: &str = "acceptor1 4 acceptor created\nclient1 9 client created\n\
@@ -216,8 +218,8 @@ mod tests {
         let name = |name: &str| Err(Reuse::Name(name.to_owned()));
         assert_eq!(admit(&[("learner1", 20)], &[], &[]), name("learner1"));
         assert_eq!(admit(&[("learner9", 20)], &[], &["learner9"]), name("learner9"));
-        assert!(matches!(admit(&[("learner9", 7)], &[], &[]), Err(Reuse::Id { .. })));
-        assert!(matches!(admit(&[("client9", 9)], &[], &[]), Err(Reuse::InUse { .. })));
+        assert_matches!(admit(&[("learner9", 7)], &[], &[]), Err(Reuse::Id { .. }));
+        assert_matches!(admit(&[("client9", 9)], &[], &[]), Err(Reuse::InUse { .. }));
     }
 
     #[test]

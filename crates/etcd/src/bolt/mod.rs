@@ -55,6 +55,7 @@ fn meta_checksum(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::Cursor;
 
     use super::*;
@@ -188,7 +189,7 @@ mod tests {
             let child = PAGE_HEADER_BYTES + 8;
             page.copy_within(child..child + 8, child + ELEMENT_HEADER_BYTES);
         }
-        assert!(matches!(read(&file, "large"), Err(BoltError::Damaged { .. })));
+        assert_matches!(read(&file, "large"), Err(BoltError::Damaged { .. }));
     }
 
     #[test]
@@ -203,6 +204,6 @@ mod tests {
         for length in (0..file.len()).step_by(PAGE_BYTES / 2) {
             assert!(read(&file[..length], "more").is_err(), "{length}");
         }
-        assert!(matches!(read(&[0; 9000], "large"), Err(BoltError::Foreign)));
+        assert_matches!(read(&[0; 9000], "large"), Err(BoltError::Foreign));
     }
 }

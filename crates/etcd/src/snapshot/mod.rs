@@ -45,6 +45,7 @@ fn revision_key(revision: Revision, number: u64) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::Cursor;
 
     use paxosd_core::kv::{
@@ -109,10 +110,10 @@ mod tests {
     fn a_snapshot_that_was_changed_or_cut_is_refused() {
         let mut file: Vec<u8> = Snapshot::of(&store()).flatten().collect();
         let half = file.len() / 2 / 4096 * 4096;
-        assert!(matches!(saved(&file[..half]), Err(SavedError::Cut)));
-        assert!(matches!(saved(&file[..half + 100]), Err(SavedError::Cut)));
+        assert_matches!(saved(&file[..half]), Err(SavedError::Cut));
+        assert_matches!(saved(&file[..half + 100]), Err(SavedError::Cut));
         file[half] ^= 1;
-        assert!(matches!(saved(&file), Err(SavedError::Changed)));
+        assert_matches!(saved(&file), Err(SavedError::Changed));
     }
 
     #[test]
@@ -151,7 +152,7 @@ mod tests {
         let pairs = [3, 2].map(|revision| (revision_key(Revision::new(revision), 0), Bytes::new()));
         let database = Database::new(Vec::new(), vec![(KEYS_BUCKET, pairs.into_iter())]);
         let file: Vec<u8> = database.flatten().collect();
-        assert!(matches!(saved(&file), Err(SavedError::Disordered)));
+        assert_matches!(saved(&file), Err(SavedError::Disordered));
     }
 
     #[test]

@@ -110,6 +110,7 @@ impl BodyReceiver {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::pin::Pin;
     use std::task::Waker;
     use std::thread;
@@ -159,7 +160,7 @@ mod tests {
         to.send_data("first".into()).now_or_never().unwrap().unwrap();
         to.abort(BodyError::Late);
         let mut next = || from.poll_frame(&mut Context::from_waker(Waker::noop()));
-        assert!(matches!(next(), Poll::Ready(Some(Ok(_)))));
-        assert!(matches!(next(), Poll::Ready(Some(Err(BodyError::Late)))));
+        assert_matches!(next(), Poll::Ready(Some(Ok(_))));
+        assert_matches!(next(), Poll::Ready(Some(Err(BodyError::Late))));
     }
 }

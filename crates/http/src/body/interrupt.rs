@@ -94,6 +94,8 @@ impl Drop for Interruptible {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::FutureExt as _;
     use http_body_util::BodyExt as _;
 
@@ -112,7 +114,7 @@ mod tests {
         interrupter.end(Err(BodyError::Late));
 
         assert!(writer_may_stop.is_cancelled());
-        assert!(matches!(next(), Some(Err(BodyError::Late))));
+        assert_matches!(next(), Some(Err(BodyError::Late)));
         assert!(!reader_gone.is_cancelled());
         drop(body);
         assert!(reader_gone.is_cancelled());

@@ -1,5 +1,6 @@
 //! Tests the client against servers on the loopback interface.
 
+use std::assert_matches;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -139,7 +140,7 @@ async fn a_refused_connection_means_that_nothing_was_sent() {
     let closed_port = Address::from(listener.local_addr().unwrap());
     drop(listener);
     let error = HttpClient::new(&LIMITS).get(&closed_port, "/", TIMEOUT).await.unwrap_err();
-    assert!(matches!(error, ClientError::NotSent { .. }), "{error}");
+    assert_matches!(error, ClientError::NotSent { .. });
     assert!(error.is_certainly_not_sent());
     assert!(error.to_string().contains("refused"), "{error}");
 }
@@ -153,7 +154,7 @@ async fn a_connection_that_breaks_after_the_request_leaves_it_in_doubt() {
         stream.readable().await.unwrap();
     });
     let error = HttpClient::new(&LIMITS).get(&address, "/", TIMEOUT).await.unwrap_err();
-    assert!(matches!(error, ClientError::Broken { .. }), "{error}");
+    assert_matches!(error, ClientError::Broken { .. });
     assert!(!error.is_certainly_not_sent());
 }
 
@@ -169,9 +170,9 @@ async fn a_late_or_oversized_response_is_an_error() {
     let client = HttpClient::new(&LIMITS);
     let soon = Duration::from_millis(20);
     let error = client.get(&server.address, "/late", soon).await.unwrap_err();
-    assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
+    assert_matches!(error, ClientError::Timeout { .. });
     let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
-    assert!(matches!(error, ClientError::TooLarge { bytes_max: 64, .. }), "{error}");
+    assert_matches!(error, ClientError::TooLarge { bytes_max: 64, .. });
     drop(client);
     server.stop().await;
 }

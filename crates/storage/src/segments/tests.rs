@@ -1,5 +1,6 @@
 //! Tests of segments on real files.
 
+use std::assert_matches;
 use std::thread;
 
 use paxosd_core::paxos::acceptor::{AcceptorConfig, Request};
@@ -103,7 +104,7 @@ fn a_damaged_file_is_refused_or_loses_at_most_the_last_batch() {
             match trims(temp.path()) {
                 Ok(found) if found == intact => {}
                 Ok(found) => assert!(is_last && found == intact[..intact.len() - 1], "{offset}"),
-                Err(error) => assert!(matches!(error, JournalError::Damaged { .. }), "{error}"),
+                Err(error) => assert_matches!(error, JournalError::Damaged { .. }),
             }
             changed += 1;
             fs::write(path, bytes).unwrap();

@@ -1,5 +1,7 @@
 //! Tests of intact, truncated and damaged backups.
 
+use std::assert_matches;
+
 use paxosd_core::backup::{Backup, BackupError, end_part, slots_part};
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::state_machine::StateMachine;
@@ -30,9 +32,9 @@ fn a_backup_that_was_cut_is_refused_with_its_end() {
     for length in 1..bytes.len() {
         let error = read_all(&bytes[..length]).unwrap_err();
         let end = u64::try_from(length).unwrap();
-        assert!(matches!(error, BackupError::Cut { at } if at == end), "{length}: {error}");
+        assert_matches!(error, BackupError::Cut { at } if at == end, "{length}: {error}");
     }
-    assert!(matches!(read_all(&[]), Err(BackupError::Foreign)));
+    assert_matches!(read_all(&[]), Err(BackupError::Foreign));
 }
 
 #[test]
@@ -70,6 +72,6 @@ fn parts_that_are_missing_repeated_or_added_are_noticed() {
     ];
     for (case, bytes) in cases {
         let found = read_all(&bytes);
-        assert!(matches!(found, Err(BackupError::Damaged { .. })), "{case}: {found:?}");
+        assert_matches!(found, Err(BackupError::Damaged { .. }), "{case}: {found:?}");
     }
 }

@@ -130,6 +130,8 @@ fn is_in_identifier(letter: char) -> bool {
 }
 
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Returns the violations in sources that are given as pairs of file name and text.
@@ -155,7 +157,7 @@ mod tests {
             ("helpers.rs", "", "in no layer"),
         ] {
             let messages = violations_in(&[(name, text)]);
-            assert!(matches!(&messages[..], [one] if one.contains(rule)), "{text}: {messages:?}");
+            assert_matches!(&messages[..], [one] if one.contains(rule), "{text}: {messages:?}");
         }
     }
 

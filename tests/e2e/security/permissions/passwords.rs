@@ -1,6 +1,8 @@
 //! A browser logs in with the name and the password of a user, and only an administrator sees the
 //! load and the addresses of all callers.
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 use testkit::secured::without_tls;
 
@@ -43,7 +45,7 @@ fn only_an_administrator_sees_the_load_and_it_names_the_users() {
     let cluster = cluster_with_users();
     for call_of_ann in ["GET /top", "GET /top?prefix=a/", "GET /peer/top"] {
         let status = call(&cluster, ANN, call_of_ann, &Value::Null).status;
-        assert!(matches!(status, 401 | 403), "{call_of_ann}: {status}");
+        assert_matches!(status, 401 | 403, "{call_of_ann}: {status}");
     }
 
     cluster.poll("top names the user", || {

@@ -1,5 +1,7 @@
 //! The users in the log: one command adds or revokes a caller on all nodes.
 
+use std::assert_matches;
+
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
@@ -207,7 +209,7 @@ fn enabled_but_for_client2(change: impl FnOnce(&mut Cluster)) -> Cluster {
     cluster.wait_connected("client2");
     for (call, body) in calls().into_iter().chain([("GET /watch/keys?key=a", Value::Null)]) {
         let answer = ask(second, "", call, &body);
-        assert!(matches!(answer.status, 503 | 504), "{call}: {answer:?}");
+        assert_matches!(answer.status, 503 | 504, "{call}: {answer:?}");
     }
     for learner in cluster.names_of(Role::Learner) {
         assert_eq!(status(&cluster, &learner, "", "GET /keys"), 401);

@@ -1,6 +1,7 @@
 //! Tests of the acceptor with its journal: what it promises, what it refuses, and what it remembers
 //! after a crash.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -267,7 +268,7 @@ fn an_acceptor_that_has_missed_an_epoch_asks_for_it() {
         assert_eq!((asked, harness.promised()), (Reply::AskEpoch, None));
         harness.send_in_epoch(Some(second.id()), ToAcceptor::Begun { epoch: second.clone() });
         let promised = harness.send_in_epoch(Some(second.id()), prepare);
-        assert!(matches!(promised, Reply::Promise { .. }), "{promised:?}");
+        assert_matches!(promised, Reply::Promise { .. });
     }
 }
 
@@ -401,7 +402,7 @@ fn no_reply_leaves_when_the_disk_fails() {
     let durable = harness.durable.take().unwrap();
     let prepare = ToAcceptor::Prepare { ballot: ballot(5, 1), from_slot: slot(1) };
     let failed = durable.turn([((), request(Some(epoch().id()), prepare))]);
-    assert!(matches!(failed, Err(JournalError::Storage { .. })));
+    assert_matches!(failed, Err(JournalError::Storage { .. }));
     harness.restart();
     assert_eq!(harness.promised(), None);
 }
@@ -648,13 +649,13 @@ fn an_acceptor_that_has_forgotten_its_votes_does_not_vote() {
 fn an_acceptor_that_has_forgotten_a_promise_does_not_vote() {
     let mut harness = Harness::formed();
     let remembered = ToAcceptor::Remembered { ballot: ballot(6, 1), slot: Slot::ZERO };
-    assert!(matches!(harness.send(remembered), Reply::Identity(_)));
+    assert_matches!(harness.send(remembered), Reply::Identity(_));
     assert_eq!(harness.accept(ballot(5, 1), 1, "a"), Reply::OtherEpoch);
     // Each node is informed once that the acceptor is outdated.
     let other = Request { from: node(2), ..request(Some(epoch().id()), durable_of(7, 1)) };
     let (durable, replies) = harness.durable.take().unwrap().turn([((), other)]).unwrap();
     harness.durable = Some(durable);
-    assert!(matches!(replies[0].1.reply, Reply::Identity(_)));
+    assert_matches!(replies[0].1.reply, Reply::Identity(_));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of relaying, on a small network whose links can be cut in either direction.
 
+use std::assert_matches;
+
 use super::*;
 use crate::paxos::fixture::{at, ballot, node};
 
@@ -87,7 +89,7 @@ fn a_leader_that_has_stepped_down_accepts_no_route() {
     network.act(RELAYS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
     network.now += TIMEOUT_MS - 1;
     network.act(CLIENT, RelayRouter::tick);
-    assert!(matches!(network.nodes[&node(CLIENT)].leader_path, LeaderPath::Trying(_)));
+    assert_matches!(network.nodes[&node(CLIENT)].leader_path, LeaderPath::Trying(_));
     assert_eq!(network.nodes[&node(LEADER)].routes().count(), 0);
 }
 

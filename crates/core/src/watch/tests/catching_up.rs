@@ -1,5 +1,7 @@
 //! Tests of watches that read from the history.
 
+use std::assert_matches;
+
 use super::*;
 
 fn with_short_pages() -> Cluster {
@@ -90,5 +92,5 @@ fn an_import_ends_a_watch_that_waits_for_a_revision_of_the_old_store() {
 
     cluster.apply(&[Request::Raise(Revision::new(5_000_000)), put("b", 1)]);
 
-    assert!(matches!(cluster.read(stream)[..], [Notice::Compacted { id, .. }] if id == watch));
+    assert_matches!(cluster.read(stream)[..], [Notice::Compacted { id, .. }] if id == watch);
 }

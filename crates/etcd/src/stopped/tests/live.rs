@@ -1,5 +1,6 @@
 //! Tests the copy of a database that changes while it is read.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::rc::Rc;
@@ -45,7 +46,7 @@ fn damage_in_an_idle_database_is_reported() {
     let mut content = content_after(0);
     content[20 * 4096] ^= 1;
     let error = copy_live_database(&Cursor::new(&content[..])).unwrap_err();
-    assert!(matches!(error, StoppedError::File { damage: Damage::Database(_), .. }));
+    assert_matches!(error, StoppedError::File { damage: Damage::Database(_), .. });
 }
 
 /// Returns the file after this many commits.

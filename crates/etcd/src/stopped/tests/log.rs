@@ -1,5 +1,7 @@
 //! Tests how the log is assembled, and which damage is noticed.
 
+use std::assert_matches;
+
 use super::*;
 use crate::SavedError;
 use crate::stopped::records::{NEW_FILE_BYTES, frame_header};
@@ -49,7 +51,7 @@ fn a_short_last_file_is_refused_if_it_ends_inside_a_record_and_otherwise_reporte
     for length in intact + 1..member.last_wal().len() {
         let mut cut = member.clone();
         cut.last_wal().truncate(length);
-        assert!(matches!(cut.damage().1, Damage::ShortLastFile { .. }), "{length}");
+        assert_matches!(cut.damage().1, Damage::ShortLastFile { .. }, "{length}");
     }
     assert_eq!(member.read().shortened_file, Some(member.files.last_wal.clone()));
     member.last_wal().resize(10_000, 0);
@@ -81,7 +83,7 @@ fn a_torn_record_ends_the_last_file() {
 
     let torn_file = member.files.last_wal.clone();
     member.files.begin_wal_file();
-    assert!(matches!(member.damage(), (file, Damage::Truncated { .. }) if file == torn_file));
+    assert_matches!(member.damage(), (file, Damage::Truncated { .. }) if file == torn_file);
 }
 
 #[test]
@@ -133,10 +135,10 @@ fn a_commit_index_beyond_the_log_and_a_gap_are_refused() {
     member.put("a");
     let mut short = member.clone();
     short.files.state(1, 2);
-    assert!(matches!(short.damage().1, Damage::ShortLog { end: 1, committed: 2 }));
+    assert_matches!(short.damage().1, Damage::ShortLog { end: 1, committed: 2 });
     member.last.index = 5;
     member.put("b");
-    assert!(matches!(member.damage().1, Damage::Gap { index: 6 }));
+    assert_matches!(member.damage().1, Damage::Gap { index: 6 });
 }
 
 #[test]
@@ -159,7 +161,7 @@ fn only_files_before_the_last_snapshot_may_be_missing() {
     for name in &names[1..] {
         let mut damaged = member.clone();
         damaged.files.files.remove(name);
-        assert!(matches!(damaged.damage(), (FileName::WalDirectory, Damage::MissingWalFile)));
+        assert_matches!(damaged.damage(), (FileName::WalDirectory, Damage::MissingWalFile));
     }
 }
 
@@ -168,7 +170,7 @@ fn a_file_of_another_member_is_refused() {
     let mut member = Member::new("3.5.0");
     member.files.metadata.member_id = 2;
     member.files.begin_wal_file();
-    assert!(matches!(member.damage().1, Damage::OtherMember));
+    assert_matches!(member.damage().1, Damage::OtherMember);
 }
 
 #[test]
@@ -181,7 +183,7 @@ fn a_received_snapshot_counts_once_it_is_committed_and_brings_its_database() {
     member.last = at(2, 26);
     member.commit();
     let damage = member.damage();
-    assert!(matches!(damage, (FileName::Database, Damage::OldDatabase { snapshot_index: 26, .. })));
+    assert_matches!(damage, (FileName::Database, Damage::OldDatabase { snapshot_index: 26, .. }));
 
     let received = FileName::Snap("000000000000001a.snap.db".to_owned());
     member.files.files.insert(received.clone(), database(27, "3.6.0", Vec::new()));
@@ -214,7 +216,7 @@ fn only_a_running_etcd_may_take_a_snapshot_after_its_database_was_read() {
     member.commit();
     member.files.snapshot_record(member.last);
     member.set_database(1, Vec::new());
-    assert!(matches!(member.damage().1, Damage::OldDatabase { index: 1, snapshot_index: 2 }));
+    assert_matches!(member.damage().1, Damage::OldDatabase { index: 1, snapshot_index: 2 });
     member.files.is_live = true;
     assert_eq!(member.keys(), "b");
 }
@@ -223,15 +225,15 @@ fn only_a_running_etcd_may_take_a_snapshot_after_its_database_was_read() {
 fn a_truncated_or_missing_database_is_refused() {
     let mut member = Member::new("3.5.0");
     member.files.files.get_mut(&FileName::Database).unwrap().pop();
-    assert!(matches!(member.damage(), (FileName::Database, Damage::Database(SavedError::Cut))));
+    assert_matches!(member.damage(), (FileName::Database, Damage::Database(SavedError::Cut)));
     member.files.files.remove(&FileName::Database);
-    assert!(matches!(member.damage(), (FileName::Database, Damage::Io(_))));
+    assert_matches!(member.damage(), (FileName::Database, Damage::Io(_)));
 }
 
 #[test]
 fn a_version_after_the_known_ones_is_refused() {
     for version in ["3.8.0", "4.0.0"] {
         let error = Stopped::read(&Member::new(version).files).unwrap_err();
-        assert!(matches!(error, StoppedError::NewerVersion { .. }), "{version}");
+        assert_matches!(error, StoppedError::NewerVersion { .. }, "{version}");
     }
 }

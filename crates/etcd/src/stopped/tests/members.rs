@@ -1,5 +1,7 @@
 //! Tests which members the files list.
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -104,7 +106,7 @@ fn names_are_published_in_three_forms() {
 fn the_version_in_the_log_is_newer_than_that_in_the_database() {
     let mut member = Member::new("3.7.0");
     member.entry(0, v2_put("/0/version", "3.8.0"));
-    assert!(matches!(member.replay(), Err(StoppedError::NewerVersion { minor_version: 8 })));
+    assert_matches!(member.replay(), Err(StoppedError::NewerVersion { minor_version: 8 }));
 }
 
 #[test]
@@ -140,13 +142,13 @@ fn the_members_begin_with_the_snap_file_before_3_6_and_then_with_the_database() 
 fn a_damaged_or_missing_snap_file_is_refused() {
     let (mut member, name) = member_with_snapshot("3.4.0", &Value::Null);
     let intact = member.files.files.remove(&name).unwrap();
-    assert!(matches!(member.damage(), (file, Damage::Io(_)) if file == name));
+    assert_matches!(member.damage(), (file, Damage::Io(_)) if file == name);
     for position in 0..intact.len() {
         let mut changed = intact.clone();
         changed[position] ^= 1;
         for content in [changed, intact[..position].to_vec()] {
             member.files.files.insert(name.clone(), content);
-            assert!(matches!(member.damage(), (file, Damage::Snap) if file == name));
+            assert_matches!(member.damage(), (file, Damage::Snap) if file == name);
         }
     }
 }

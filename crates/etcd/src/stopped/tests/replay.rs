@@ -1,5 +1,7 @@
 //! Tests the replay of writes, leases, compactions and alarms.
 
+use std::assert_matches;
+
 use paxosd_core::kv::{Grant, LeaseId, Request};
 
 use super::*;
@@ -116,7 +118,7 @@ fn a_failing_read_beside_a_change_is_refused_if_other_members_drop_the_read() {
     member.run([txn(vec![put_op(put("b")), range_op("a", 99)])]);
     assert_eq!(member.inexact(), Inexact::FailingRead);
     member.change_members(REMOVE_MEMBER, &[2]);
-    assert!(matches!(member.replay(), Err(StoppedError::Inexact { index: 5, .. })));
+    assert_matches!(member.replay(), Err(StoppedError::Inexact { index: 5, .. }));
 }
 
 #[test]
@@ -209,7 +211,7 @@ fn the_alarm_corrupt_is_refused_unless_it_was_cleared_before_any_other_request()
     cleared.run([clear(), Operation::Put(put("a"))]);
     assert_eq!(cleared.keys(), "a");
     member.put("a");
-    assert!(matches!(member.replay(), Err(StoppedError::CorruptAlarm { member_id: 5 })));
+    assert_matches!(member.replay(), Err(StoppedError::CorruptAlarm { member_id: 5 }));
     member.run([clear()]);
     let reason = Inexact::DuringCorruptAlarm;
     assert_eq!(member.replay().unwrap_err().to_string(), reason.at(1).to_string());

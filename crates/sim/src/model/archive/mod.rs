@@ -322,6 +322,8 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -347,7 +349,7 @@ mod tests {
         let at_ms = world.cluster.now_ms;
         world.write_chain(2);
         let error = world.extract(Target::Time(at_ms)).unwrap_err();
-        assert!(matches!(error, ArchiveError::Outside(nearest) if nearest.at_ms < at_ms));
+        assert_matches!(error, ArchiveError::Outside(nearest) if nearest.at_ms < at_ms);
     }
 
     #[test]

@@ -204,6 +204,8 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use paxosd_core::backup::archive::{Chain, expire_broken};
 
     use super::*;
@@ -229,7 +231,7 @@ mod tests {
         let mut host = Host::new();
         world.round(&mut host);
         world.store_base(&mut host);
-        assert!(matches!(world.extract(Target::Newest), Err(ArchiveError::SeveralHistories(_))));
+        assert_matches!(world.extract(Target::Newest), Err(ArchiveError::SeveralHistories(_)));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tests the locks, the limits and the refusals, on directories that the tests write.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
@@ -107,7 +108,7 @@ fn a_truncated_last_wal_file_is_refused_or_gives_a_warning() {
     let mut warnings = Vec::new();
     let etcd = StoppedEtcd::open(dir.path(), None).unwrap();
     etcd.replay(&config(), &mut |warning| warnings.push(warning)).unwrap();
-    assert!(matches!(&warnings[..], [only] if only.contains(".wal is shorter")));
+    assert_matches!(&warnings[..], [only] if only.contains(".wal is shorter"));
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn the_quota_applies_only_to_the_result() {
     let mut warnings = Vec::new();
     let store = replay(&member, &config, &mut warnings).unwrap();
     assert_eq!((store.revision(), store.usage().total_bytes_max), (Revision::new(5), 4 << 20));
-    assert!(matches!(&warnings[..], [only] if only.contains("the history before revision 4")));
+    assert_matches!(&warnings[..], [only] if only.contains("the history before revision 4"));
 
     let member = member_with_puts(&[("a", 3 * MIB), ("b", 3 * MIB)]);
     let failure = replay(&member, &config, &mut warnings).unwrap_err();

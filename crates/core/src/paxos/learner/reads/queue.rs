@@ -100,6 +100,8 @@ impl<T> ReadQueue<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -123,7 +125,7 @@ mod tests {
         let kept = token_of(&queue.push_linearizable(Index::ZERO, "kept"));
         queue.push_stale(Index::FIRST, "gone");
         let inputs = queue.forget(|read| *read == "gone");
-        assert!(matches!(inputs[..], [Input::Forget(token)] if token == gone));
+        assert_matches!(inputs[..], [Input::Forget(token)] if token == gone);
         assert_eq!(queue.waiting(), 1);
         assert_eq!(queue.on_ready(gone, Index::FIRST), None);
         assert_eq!(queue.on_ready(kept, Index::FIRST), Some("kept"));

@@ -1,5 +1,7 @@
 //! Tests of fetching missing slots from the acceptors, from other learners and from the leader.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -148,7 +150,7 @@ fn the_next_page_is_fetched_at_once_after_progress() {
     host.receive(votes_of(4, 1..=2, Some(3)));
     let more = host.receive(votes_of(5, 1..=2, Some(3)));
     assert_eq!(delivered(&more), [1, 2]);
-    assert!(matches!(fetched_from(&more)[..], [Some(_)]), "one learner sends the rest");
+    assert_matches!(fetched_from(&more)[..], [Some(_)], "one learner sends the rest");
     assert_eq!(to_acceptors(&more), []);
 }
 

@@ -3,6 +3,7 @@
 
 mod value_files;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -163,7 +164,7 @@ fn a_torn_entry_is_delivered_again() {
     fixture.disk.fail_after(0);
     let entry = next_entry(&mut fixture.log);
     let failed = fixture.store.take().unwrap().append(&[entry]);
-    assert!(matches!(failed, Err(JournalError::Storage { .. })));
+    assert_matches!(failed, Err(JournalError::Storage { .. }));
     assert_eq!(fixture.restart(None).state.unwrap().1, durable);
 }
 
@@ -201,7 +202,7 @@ fn a_log_that_contradicts_itself_or_its_owner_is_refused() {
         };
         journal.append(&records, summary).unwrap();
         let opened = open_disk(&disk, None);
-        assert!(matches!(opened, Err(JournalError::Refused { .. })), "{story}");
+        assert_matches!(opened, Err(JournalError::Refused { .. }), "{story}");
     }
 }
 

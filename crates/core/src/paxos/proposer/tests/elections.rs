@@ -1,5 +1,7 @@
 //! Tests of the pre-vote, and of the choice of ballots.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -127,7 +129,7 @@ fn a_successor_prepares_at_once_without_a_pre_vote() {
     let mut lab = Lab::following();
     lab.receive(ToProposer::Heartbeat { ballot: ballot(5, 2) });
     let effects = lab.receive(ToProposer::Resign { ballot: ballot(5, 2) });
-    assert!(matches!(events(&effects)[..], [Event::Prepares { .. }]));
+    assert_matches!(events(&effects)[..], [Event::Prepares { .. }]);
     assert!(lab.prepared_ballot().unwrap() > ballot(5, 2));
 }
 

@@ -1,5 +1,7 @@
 //! Tests of a proposer that shuts down or hands leadership over.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -58,7 +60,7 @@ fn a_leader_drains_for_a_bounded_time() {
     let effects = returned_to_gateway(&lab.seen);
     let abandoned = effects.iter().filter(|it| matches!(it, ToGateway::Abandoned { .. })).count();
     assert_eq!(abandoned, WINDOW_SLOTS);
-    assert!(matches!(effects.last(), Some(ToGateway::Refused { number: 50, .. })));
+    assert_matches!(effects.last(), Some(ToGateway::Refused { number: 50, .. }));
 }
 
 #[test]

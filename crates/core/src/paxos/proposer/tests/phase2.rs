@@ -1,5 +1,7 @@
 //! Tests of phase 2: votes, resends and heartbeats.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -97,10 +99,10 @@ fn an_accept_is_sent_again_to_those_who_have_not_voted() {
     let again = lab.advance(RESEND + HEARTBEAT);
     assert_eq!(to_acceptors(&again).into_iter().map(|it| it.0).collect::<Vec<_>>(), [4, 6]);
     let link_up: Vec<_> = to_acceptors(&lab.link_up(6));
-    assert!(matches!(
+    assert_matches!(
         link_up[..],
         [(6, ToAcceptor::Identify { nonce: 0 }), (6, ToAcceptor::Accept { .. })]
-    ));
+    );
     let has_voted = to_acceptors(&lab.link_up(5));
     assert!(!has_voted.iter().any(|(_, message)| matches!(message, ToAcceptor::Accept { .. })));
 }

@@ -1,5 +1,7 @@
 //! Tests of a leader that is outbid, or loses its quorum.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -23,7 +25,7 @@ fn a_refused_leader_starts_phase_1_again_and_reports_what_may_be_chosen() {
     let effects = returned_to_gateway(&effects);
     assert_eq!(effects.len(), WINDOW_SLOTS);
     for message in effects {
-        assert!(matches!(message, ToGateway::Abandoned { .. }), "{message:?}");
+        assert_matches!(message, ToGateway::Abandoned { .. });
     }
     assert_eq!(lab.status().queued, 1);
 }

@@ -3,6 +3,7 @@
 mod pinned;
 mod samples;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use proptest::collection::{btree_map, btree_set, vec};
@@ -256,10 +257,7 @@ fn a_malformed_body_is_refused_with_its_kind() {
         0xff,
     ];
     let decoded = decode(Bytes::copy_from_slice(&frame));
-    assert!(
-        matches!(decoded, Err(WireError::Body { kind: kind::HIGHEST_VOTE_REQUEST, .. })),
-        "{decoded:?}"
-    );
+    assert_matches!(decoded, Err(WireError::Body { kind: kind::HIGHEST_VOTE_REQUEST, .. }));
 }
 
 #[test]
