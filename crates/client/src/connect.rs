@@ -98,7 +98,8 @@ impl Builder {
         }
         if let Some(token) = &self.token {
             let wrong = |_| invalid_input_error("the token has characters that are not allowed");
-            let mut bearer = HeaderValue::try_from(format!("Bearer {token}")).map_err(wrong)?;
+            let bearer = format!("Bearer {token}");
+            let mut bearer = HeaderValue::from_bytes(bearer.as_bytes()).map_err(wrong)?;
             bearer.set_sensitive(true);
             http = http.default_headers(HeaderMap::from_iter([(AUTHORIZATION, bearer)]));
         }
@@ -226,4 +227,16 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'stat
 
 fn invalid_input_error(message: impl fmt::Display) -> Error {
     Error::not_sent(ErrorKind::InvalidInput, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_may_have_any_characters_except_control_characters() {
+        let build = |token| Client::builder(["http://127.0.0.1:1"]).token(token).build();
+        assert!(build("größer").is_ok());
+        assert!(build("two\nlines").is_err_and(|error| error.kind() == ErrorKind::InvalidInput));
+    }
 }

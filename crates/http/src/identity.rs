@@ -133,7 +133,8 @@ impl ClusterId {
     /// When the name is not a valid header value. Configuration validation rejects such names.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        let name = HeaderValue::try_from(name).expect("a cluster's name has letters and digits");
+        let name = HeaderValue::from_bytes(name.as_bytes())
+            .expect("a cluster's name has letters and digits");
         Self {
             name,
             epoch: Arc::default(),
@@ -409,6 +410,11 @@ mod tests {
             async { Response::new(Body::full("done")) }
         });
         (Server::start_with(LIMITS, OfCluster::new(cluster, handler)).await, done)
+    }
+
+    #[test]
+    fn a_cluster_name_outside_ascii_does_not_panic() {
+        assert_eq!(ClusterId::new("produção").name.as_bytes(), "produção".as_bytes());
     }
 
     #[tokio::test]

@@ -227,7 +227,7 @@ impl Caller {
             .uri(format!("http://{}{path}", self.to))
             .header(AUTHORIZATION, format!("Bearer {TOKEN}"));
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         request.body(Full::from(body.to_owned())).unwrap()
     }

@@ -201,7 +201,7 @@ mod tests {
     fn a_key_is_the_same_with_quotes_and_without() {
         let read = |key: &str| {
             let mut headers = HeaderMap::new();
-            headers.insert("idempotency-key", key.parse().unwrap());
+            headers.insert("idempotency-key", key.as_bytes().try_into().unwrap());
             let key = idempotency_key_text(&headers)
                 .map(|key| String::from_utf8(key.unwrap().into()).unwrap());
             key.map_err(|problem| problem.status().as_u16())

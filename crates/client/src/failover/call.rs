@@ -105,7 +105,8 @@ impl Call {
 
     /// Adds an idempotency key, which makes the request safe to retry.
     pub(crate) fn with_idempotency_key(self, key: &str) -> Result<Self> {
-        let value = HeaderValue::try_from(key).map_err(|_| {
+        // Unlike the conversion from a string, `from_bytes` accepts characters outside ASCII.
+        let value = HeaderValue::from_bytes(key.as_bytes()).map_err(|_| {
             let why = format!("{key:?} has characters that are not allowed");
             Error::new(ErrorKind::InvalidInput, why)
         })?;
@@ -140,5 +141,19 @@ impl Call {
         *request.method_mut() = method;
         *request.headers_mut() = headers;
         Ok(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idempotency_key_may_have_any_characters_except_control_characters() {
+        let call = || Call::new(Effect::Write, Method::POST, "/send");
+        let sent = call().with_idempotency_key("größer").unwrap();
+        assert_eq!(sent.headers["idempotency-key"].as_bytes(), "größer".as_bytes());
+        let refused = call().with_idempotency_key("two\nlines").unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::InvalidInput);
     }
 }

@@ -249,7 +249,7 @@ impl NodeKeys {
 /// Returns the `Authorization` header for `secret`, or `None` if the secret is not valid in a
 /// header.
 fn bearer_header(secret: &str) -> Option<HeaderValue> {
-    let mut header = HeaderValue::try_from(format!("Bearer {secret}")).ok()?;
+    let mut header = HeaderValue::from_bytes(format!("Bearer {secret}").as_bytes()).ok()?;
     header.set_sensitive(true);
     Some(header)
 }

@@ -126,6 +126,12 @@ fn a_browser_shows_the_token_as_a_password_and_only_for_pages_of_this_node() {
 }
 
 #[test]
+fn a_secret_may_have_any_characters_except_control_characters() {
+    assert_eq!(bearer_header("größer").unwrap().as_bytes(), "Bearer größer".as_bytes());
+    assert_eq!(bearer_header("two\nlines"), None);
+}
+
+#[test]
 fn a_file_with_a_mistake_is_refused_as_a_whole() {
     let hash = "0".repeat(64);
     for (text, error) in [

@@ -52,7 +52,7 @@ impl Connection {
     #[must_use]
     pub fn with(&self, name: &'static str, value: &'static str) -> Self {
         let mut with = self.clone();
-        with.headers.insert(name, value.parse().unwrap());
+        with.headers.insert(name, value.as_bytes().try_into().unwrap());
         with
     }
 

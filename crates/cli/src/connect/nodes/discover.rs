@@ -213,7 +213,8 @@ fn parse_json_reply<T: DeserializeOwned>(reply: Result<Reply, ClientError>) -> O
 
 /// Returns the id for the cluster name `name`, or `None` if the name is not valid.
 fn cluster_id(name: &str) -> Option<ClusterId> {
-    (!name.is_empty() && HeaderValue::try_from(name).is_ok()).then(|| ClusterId::new(name))
+    (!name.is_empty() && HeaderValue::from_bytes(name.as_bytes()).is_ok())
+        .then(|| ClusterId::new(name))
 }
 
 /// Builds a `Node` whose API and monitor endpoints are both `at`.
