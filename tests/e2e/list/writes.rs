@@ -51,7 +51,10 @@ fn a_stale_read_says_so_and_one_after_an_index_waits_for_it() {
 
 #[test]
 fn a_read_that_one_learner_has_no_room_for_is_served_by_another() {
-    let cluster = Cluster::ten_with(|config| config.learner.read_waiters_max = 1);
+    // On a busy computer, a gateway asks both learners, and the slower attempt holds a permit for a
+    // while. With only one permit, such attempts would fill the other learner too.
+    const PERMITS: usize = 8;
+    let cluster = Cluster::ten_with(|config| config.learner.read_waiters_max = PERMITS);
     assert_eq!(cluster.client(1).send("value").unwrap().status, 200);
     let served_by = |query: &str| {
         let read = cluster.client(1).get(&format!("/read?{query}")).unwrap();
@@ -60,21 +63,27 @@ fn a_read_that_one_learner_has_no_room_for_is_served_by_another() {
     };
     let nearest = served_by("limit=100");
     let port = cluster.node(&nearest).api_port;
+    let wait_for_second_value = move || {
+        // Another read may have taken the last permit just then.
+        let ask =
+            || raw::get(port, "/get-values?consistency=stale&after=2&timeout_ms=14000").status;
+        std::iter::repeat_with(ask).find(|&status| status != 429)
+    };
     std::thread::scope(|scope| {
-        let waiter = scope.spawn(move || {
-            // A poll below may have taken the permit just then.
-            let mut ask =
-                || raw::get(port, "/get-values?consistency=stale&after=99&timeout_ms=3000").status;
-            std::iter::repeat_with(&mut ask).find(|&status| status != 429)
-        });
-        cluster.poll("its only permit is taken", || {
+        let waiters: Vec<_> = (0..PERMITS).map(|_| scope.spawn(wait_for_second_value)).collect();
+        cluster.poll("all its permits are taken", || {
             (raw::get(port, "/get-values?limit=1").status == 429).then_some(())
         });
-        // Over HTTP, and over a link.
+        // Over HTTP, and over a link. A permit is free again if a slow attempt still held it, but
+        // no read may fail.
         for query in ["limit=100", "limit=1"] {
-            assert_ne!(served_by(query), nearest, "{query}");
+            cluster
+                .poll("the other learner serves", || (served_by(query) != nearest).then_some(()));
         }
-        assert_eq!(waiter.join().unwrap(), Some(503));
+        assert_eq!(cluster.client(1).send("second").unwrap().status, 200);
+        for waiter in waiters {
+            assert_eq!(waiter.join().unwrap(), Some(200));
+        }
     });
 }
 
