@@ -84,6 +84,7 @@ fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() 
     site.wait_for("get learner2 /keys/hello", "world");
     launch(&mut site, Path::new(PROGRAM), "machine4");
     site.wait_for_members(&[1, 2, 4]);
+    fs::copy(site.path(ADMIN_FILE), site.path("cluster.yaml")).unwrap();
     site.wait_for("get learner4 /keys/hello?consistency=stale", "world");
 }
 
