@@ -46,15 +46,15 @@ pub mod turns;
 use std::env;
 use std::path::PathBuf;
 
-/// The program under test. Cargo builds it beside the directory of the test binaries.
+/// The program under test. Cargo builds it in a directory above that of the test binaries.
 pub fn program() -> PathBuf {
-    // Only newer versions of Cargo set this variable while a test runs.
+    // Cargo sets this variable only for the tests of the package `paxosd`.
     if let Some(program) = env::var_os("CARGO_BIN_EXE_paxosd") {
         return program.into();
     }
-    let program = env::current_exe().unwrap().parent().unwrap().with_file_name("paxosd");
-    assert!(program.exists(), "{} is missing: run cargo quick", program.display());
-    program
+    let own = env::current_exe().unwrap();
+    let program = own.ancestors().map(|dir| dir.join("paxosd")).find(|path| path.is_file());
+    program.unwrap_or_else(|| panic!("no paxosd lies above {}: run cargo quick", own.display()))
 }
 
 /// The number in the environment variable `name`, or `default` if it is not set.
