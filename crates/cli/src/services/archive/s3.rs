@@ -66,7 +66,7 @@ impl S3 {
     /// Stores the concatenated `pieces` as the object `name`.
     pub(super) async fn put(&self, name: &str, pieces: Vec<Bytes>) -> io::Result<()> {
         let stored = self.0.put(&name.into(), pieces.into_iter().collect()).await;
-        stored.map(drop).map_err(|error| match to_io_error(&error) {
+        stored.map(drop).map_err(|error| match object_error(&error) {
             simplified if simplified.to_string().contains("Object Lock") => {
                 with_hint(&simplified, "set AWS_CHECKSUM_ALGORITHM=sha256")
             }
@@ -78,7 +78,7 @@ impl S3 {
     pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
         async { self.0.get(&name.into()).await?.bytes().await }
             .await
-            .map_err(|error| to_io_error(&error))
+            .map_err(|error| object_error(&error))
     }
 
     /// Lists the objects of all backup chains.
@@ -87,7 +87,7 @@ impl S3 {
         let listings = stream::iter(self.list_chain_prefixes().await?)
             .map(list)
             .buffered(CONCURRENT_LISTINGS_MAX);
-        listings.try_concat().await.map_err(|error| to_io_error(&error))
+        listings.try_concat().await.map_err(|error| simplify(&error))
     }
 
     /// Lists up to `count` objects of the backup chain `chain` whose names sort after `after`.
@@ -114,7 +114,7 @@ impl S3 {
             .map_ok(listing_entry)
             .try_collect()
             .await
-            .map_err(|error| to_io_error(&error))
+            .map_err(|error| simplify(&error))
     }
 
     /// Deletes the objects `names`. An object that is already gone is not an error.
@@ -129,7 +129,7 @@ impl S3 {
 
     /// Lists the top-level prefixes (folders) of the archive. There is one for each backup chain.
     async fn list_chain_prefixes(&self) -> io::Result<Vec<Path>> {
-        let all = self.0.list_with_delimiter(None).await.map_err(|error| to_io_error(&error))?;
+        let all = self.0.list_with_delimiter(None).await.map_err(|error| simplify(&error))?;
         Ok(all.common_prefixes.into_iter().filter(|path| Chain::is_name(path.as_ref())).collect())
     }
 }
@@ -199,7 +199,7 @@ pub(super) fn open(
     let store = builder
         .with_bucket_name(bucket)
         .build()
-        .map_err(|error| usage_error(to_io_error(&error).to_string()))?;
+        .map_err(|error| usage_error(simplify(&error).to_string()))?;
     Ok(S3(PrefixStore::new(
         store,
         Path::parse(folder).map_err(|error| usage_error(error.to_string()))?,
@@ -236,7 +236,7 @@ fn is_valid_region_name(text: &str) -> bool {
 /// `None` if the object is already gone, because another archiver may have deleted it.
 fn deletion_error(error: &Error) -> Option<io::Error> {
     let text = error.to_string();
-    let simplified = to_io_error(error);
+    let simplified = object_error(error);
     let code = error_code(&text);
     let lowercase = text.to_ascii_lowercase();
     let hint = if LOCKED_OBJECT_WORDS.iter().any(|words| lowercase.contains(words)) {
@@ -271,18 +271,23 @@ fn error_code(text: &str) -> Option<&str> {
     xml_element_text(text, "Code").or_else(|| text.rsplit_once("(code: ")?.1.strip_suffix(')'))
 }
 
-/// Converts an error of the library into a short I/O error. Its text is the `Message` of the
-/// server's response, or else the root cause.
-fn to_io_error(error: &Error) -> io::Error {
-    let first: &(dyn std::error::Error + 'static) = error;
-    let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
+/// Converts the library's error for a request about one object, which may be missing.
+fn object_error(error: &Error) -> io::Error {
     let text = error.to_string();
     let code = error_code(&text);
     let is_missing = matches!(error, Error::NotFound { .. }) && code != Some("NoSuchBucket")
         || code == Some("NoSuchKey");
-    if is_missing {
-        return io::Error::new(ErrorKind::NotFound, "it is missing");
-    }
+    if is_missing { io::Error::new(ErrorKind::NotFound, "it is missing") } else { simplify(error) }
+}
+
+/// Converts an error of the library into a short I/O error. Its text is the `Message` of the
+/// server's response, or else the root cause. The result never says that an object is missing: for
+/// a listing, the status 404 means that the bucket or the endpoint is wrong.
+fn simplify(error: &Error) -> io::Error {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
+    let text = error.to_string();
+    let code = error_code(&text);
     let is_refused = code.is_some_and(|code| AUTH_ERROR_CODES.contains(&code))
         || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
