@@ -5,6 +5,7 @@
 #   tests/browser/run.sh [ARGUMENT OF PYTEST...]     PAXOSD_BIN: the paxosd to test; default a built one
 #   tests/browser/run.sh picture                     also renews the pictures in the README and the manual
 #   tests/browser/run.sh lint                        only checks all Python with ruff and mypy
+#   tests/browser/run.sh install                     only installs the Python packages
 set -euo pipefail
 
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -23,6 +24,7 @@ if ! cmp -s "$here/requirements.txt" "$venv/installed.txt"; then
     "$venv/bin/pip" install -q --disable-pip-version-check -r "$here/requirements.txt"
     cp "$here/requirements.txt" "$venv/installed.txt"
 fi
+[[ ${1:-} != install ]] || exit 0
 
 cd -- "$here"
 if [[ ${1:-} == lint ]]; then
