@@ -82,8 +82,11 @@ impl Observations {
         }
         let alive: BTreeSet<NodeId> =
             view.nodes.iter().filter(|node| is_alive(node)).map(|node| node.member.id).collect();
+        let is_vouched_for = self.does_oldest_node_run_with(running);
         let mut nodes = std::mem::take(&mut self.nodes);
-        nodes.retain(|id, known| self.is_still_taken(known, running, alive.contains(id)));
+        nodes.retain(|id, known| {
+            self.is_still_taken(known, running, is_vouched_for, alive.contains(id))
+        });
         self.nodes = nodes;
     }
 
@@ -123,7 +126,14 @@ impl Observations {
 
     /// Returns whether the name and id of `known` are still taken. A member keeps its name and id
     /// even while it is down. Any other node frees its name and id when it is removed.
-    fn is_still_taken(&self, known: &NodeIdentity, running: &Config, is_alive: bool) -> bool {
+    /// `is_vouched_for` says whether the node that has run longest has the nodes of `running` too.
+    fn is_still_taken(
+        &self,
+        known: &NodeIdentity,
+        running: &Config,
+        is_vouched_for: bool,
+        is_alive: bool,
+    ) -> bool {
         if self.members.contains(&known.id) {
             return true;
         }
@@ -133,7 +143,7 @@ impl Observations {
             Some(machine) => machine.node_names().iter().any(is_member),
             None => is_alive || !stores_data(known.role),
         };
-        let is_listed = if self.does_oldest_node_run_with(running) {
+        let is_listed = if is_vouched_for {
             lists(running, known)
         } else {
             // This node may have started with a file that has the wrong name for this id.
