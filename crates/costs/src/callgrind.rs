@@ -7,22 +7,32 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// The work of gossip comes at random, and no call causes it. So it does not count.
+/// Runs the binary, and counts all its work except what timers start at irregular times, which no
+/// call causes: gossip, the checks of files, and the coordinator's check of the members. None of
+/// the named functions may call another, because callgrind would then count again.
 const WRAPPER: &str = r#"#!/bin/sh
 export LD_PRELOAD="$0.so"
 exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$0.pipe" \
-    --toggle-collect='paxosd_node::gossip::Task::run::*' --collect-atstart=yes "$0.binary" "$@"
+    --toggle-collect='<paxosd_node::gossip::Task>::run::{closure#0}' \
+    --toggle-collect='<paxosd_node::reload::ConfigWatcher>::poll_file::{closure#0}' \
+    --toggle-collect='<paxosd_node::proposer::coordinator::CoordinatorHost>::on_input' \
+    --toggle-collect='paxosd_node::access::watch_credential_files::{closure#0}' \
+    --collect-atstart=yes "$0.binary" "$@"
 "#;
 
 /// Other tasks send and receive for gossip, and they count. These functions show that they have.
 const SIGNS_OF_GOSSIP: [&str; 4] =
-    ["GossipMessage::parse", "GossipReply::parse", "expand_request", "expand_reply"];
+    ["GossipMessage>::parse", "GossipReply>::parse", "expand_request", "expand_reply"];
+
+/// A proposer calls this function for each reply to a probe, with which it measures a round trip.
+const ON_PROBE_REPLY: &str = "Probes>::on_reply";
 
 /// What a process has done in some time.
 #[derive(Debug)]
 pub(crate) struct Count {
     pub(crate) instructions: u64,
     pub(crate) has_gossip: bool,
+    pub(crate) probes: u64,
 }
 
 /// A script that takes the arguments of a binary, and runs it under callgrind.
@@ -66,8 +76,25 @@ impl Callgrind {
         Ok(Count {
             instructions: total.context("the profile has no total")?.trim().parse()?,
             has_gossip: SIGNS_OF_GOSSIP.iter().any(|it| text.contains(it)),
+            probes: count_calls(&text, ON_PROBE_REPLY),
         })
     }
+}
+
+/// Returns how often `profile` shows a call of the function whose name ends with `function`.
+///
+/// A profile gives the name of a function only once, and then refers to it by a number in
+/// parentheses. The line `cfn=` names a called function, and the next line counts the calls.
+fn count_calls(profile: &str, function: &str) -> u64 {
+    let number = profile.lines().find_map(|line| {
+        let (number, name) = line.split_once("fn=")?.1.split_once(' ')?;
+        name.ends_with(function).then_some(number)
+    });
+    let Some(number) = number else { return 0 };
+    let is_call = |line: &str| line.strip_prefix("cfn=").is_some_and(|it| it.starts_with(number));
+    let count = |line: &str| line.strip_prefix("calls=")?.split(' ').next()?.parse::<u64>().ok();
+    let pairs = profile.lines().zip(profile.lines().skip(1));
+    pairs.filter(|(line, _)| is_call(line)).filter_map(|(_, next)| count(next)).sum()
 }
 
 /// What `command` prints, if it succeeds.
@@ -76,4 +103,17 @@ pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("run {name}"))?;
     ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_a_function_are_added_up_over_its_callers() {
+        let profile = "fn=(1) main\ncfn=(2) <Probes>::on_reply\ncalls=3 0\n0 90\n\
+                       fn=(2)\n0 90\nfn=(4) tick\ncfn=(2)\ncalls=5 0\n0 9\ncfn=(22) other\ncalls=7 0\n";
+        assert_eq!(count_calls(profile, ON_PROBE_REPLY), 8);
+        assert_eq!(count_calls(profile, "missing"), 0);
+    }
 }

@@ -38,6 +38,9 @@ const READS: u32 = 40;
 /// All machines finish the work of a call in this time after its answer.
 const PAUSE_MIN: Duration = Duration::from_millis(8);
 
+/// Two rounds show the cost of a probe only if their numbers of probes differ by at least this.
+const PROBES_APART_MIN: u64 = 15;
+
 /// Connections that watch the key.
 const WATCHERS: u64 = 30;
 
@@ -72,6 +75,8 @@ struct Round {
     calls: u64,
     /// One exchange of gossip costs as much as several calls.
     has_gossip: bool,
+    /// How many probes of round trips were answered. Each costs about a tenth of a write.
+    probes: u64,
 }
 
 /// Measures `binary`, or else a new release build.
@@ -81,7 +86,7 @@ pub(crate) fn measure(binary: Option<&Path>) -> Result<Table> {
     let binary = binary.map_or_else(build, find)?;
     let version = output_of(Command::new(&binary).arg("--version"))?;
     ensure!(version.starts_with("paxosd"), "{} is not paxosd", binary.display());
-    eprintln!("Counting instructions. This takes about three minutes.");
+    eprintln!("Counting instructions. This takes about four minutes.");
     if let Err(error) = run_in_turn() {
         eprintln!("warning: without root, the counts vary more: {error:#}");
     }
@@ -119,6 +124,8 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     ])?;
     let scenarios = [&puts, &http_puts, &sends, &appends, &gets, &http_gets, &idle];
     check_gossip(scenarios.into_iter().flatten())?;
+    let probe = per_probe(&scenarios.map(Vec::as_slice));
+    let per_call = |rounds: &[Round], idle: &[Round]| per_call(rounds, idle, probe);
     table.add("put with gRPC", per_call(&puts, &idle)?);
     table.add("put with HTTP", per_call(&http_puts, &idle)?);
     table.add("get with gRPC", per_call(&gets, &idle)?);
@@ -131,8 +138,9 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let mut watches: Vec<Call> = (0..WATCHERS).map(watch).collect();
     let mut receive = || watches.iter_mut().try_for_each(|watch| grpc_ok(watch.next()));
     receive()?;
-    let [seen] = machines.rounds([(&mut || put().and_then(|()| receive()), WRITES)])?;
-    let events = per_call(&seen, &idle)?.saturating_sub(per_call(&puts, &idle)?);
+    let [seen, idle_with_watches] = machines
+        .rounds([(&mut || put().and_then(|()| receive()), WRITES), (&mut || Ok(()), WRITES)])?;
+    let events = per_call(&seen, &idle_with_watches)?.saturating_sub(per_call(&puts, &idle)?);
     table.add("event with gRPC", events / WATCHERS);
     Ok(table)
 }
@@ -194,6 +202,7 @@ impl Machines {
                     instructions: counts.iter().map(|it| it.instructions).sum(),
                     calls: calls.into(),
                     has_gossip: counts.iter().any(|it| it.has_gossip),
+                    probes: counts.iter().map(|it| it.probes).sum(),
                 });
             }
         }
@@ -208,17 +217,44 @@ fn check_gossip<'r>(mut rounds: impl Iterator<Item = &'r Round>) -> Result<()> {
     Ok(())
 }
 
-/// The instructions of one call, without the work that an idle cluster does too.
-fn per_call(rounds: &[Round], idle: &[Round]) -> Result<u64> {
-    let idle = median(idle, |it| it.instructions)?;
-    median(rounds, |it| it.instructions.saturating_sub(idle) / it.calls)
+/// The instructions of one probe and its reply, on all machines together.
+///
+/// Under callgrind, round trips vary so much that a round has between none and a hundred probes.
+/// Two rounds of one scenario differ mainly in that number, so this is the median over such pairs
+/// of the additional instructions for each additional probe.
+fn per_probe(scenarios: &[&[Round]]) -> u64 {
+    let mut estimates = Vec::new();
+    for rounds in scenarios {
+        let without_gossip = || rounds.iter().filter(|round| !round.has_gossip);
+        for fewer in without_gossip() {
+            for more in without_gossip().filter(|it| it.probes >= fewer.probes + PROBES_APART_MIN) {
+                let instructions = more.instructions.saturating_sub(fewer.instructions);
+                estimates.push(instructions / (more.probes - fewer.probes));
+            }
+        }
+    }
+    let has_probes = scenarios.iter().copied().flatten().any(|round| round.probes > 0);
+    if !has_probes {
+        eprintln!("warning: no profile shows a probe; if paxosd sends any, correct ON_PROBE_REPLY");
+    }
+    median(estimates).unwrap_or(0)
 }
 
-/// The median `count` of the rounds without gossip.
-fn median(rounds: &[Round], count: impl Fn(&Round) -> u64) -> Result<u64> {
-    let mut counts: Vec<_> = rounds.iter().filter(|it| !it.has_gossip).map(count).collect();
+/// The median of the instructions of one call, without the work that an idle cluster does too, and
+/// without the probes, each of which takes `probe` instructions.
+///
+/// The idle work grows during a run, as gossip tells the nodes about each other. So each round is
+/// compared with the idle round of its own turn. A pair with gossip in either round does not count.
+fn per_call(rounds: &[Round], idle: &[Round], probe: u64) -> Result<u64> {
+    let work = |round: &Round| round.instructions.saturating_sub(round.probes * probe);
+    let pairs = rounds.iter().zip(idle).filter(|(busy, idle)| !busy.has_gossip && !idle.has_gossip);
+    let counts = pairs.map(|(busy, idle)| work(busy).saturating_sub(work(idle)) / busy.calls);
+    median(counts.collect()).context("all rounds had gossip: run this again")
+}
+
+fn median(mut counts: Vec<u64>) -> Option<u64> {
     counts.sort_unstable();
-    counts.get(counts.len() / 2).copied().context("all rounds had gossip: run this again")
+    counts.get(counts.len() / 2).copied()
 }
 
 /// Builds the binary as the README does, and returns its path.
@@ -244,12 +280,32 @@ mod tests {
 
     #[test]
     fn rounds_with_gossip_do_not_count() {
-        let round = |(instructions, has_gossip)| Round { instructions, calls: 10, has_gossip };
-        let busy = [(1300, false), (1900, true), (1800, true)].map(round);
-        let idle = [(700, true), (300, false), (300, false)].map(round);
-        assert_eq!(per_call(&busy, &idle).unwrap(), 100);
-        per_call(&busy[1..], &idle).unwrap_err();
+        let busy = [(1300, false), (1900, true), (1300, false)].map(round);
+        let idle = [(300, false), (300, false), (700, true)].map(round);
+        assert_eq!(per_call(&busy, &idle, 0).unwrap(), 100);
+        per_call(&busy[1..], &idle[1..], 0).unwrap_err();
         check_gossip(idle.iter()).unwrap();
-        check_gossip(idle[1..].iter()).unwrap_err();
+        check_gossip(idle[..2].iter()).unwrap_err();
+    }
+
+    #[test]
+    fn idle_work_that_grows_is_not_charged_to_the_calls() {
+        let busy = [(1300, true), (1300, true), (1300, false), (1900, false), (1900, false)];
+        let idle = [(300, false), (300, false), (300, false), (900, false), (900, false)];
+        assert_eq!(per_call(&busy.map(round), &idle.map(round), 0).unwrap(), 100);
+    }
+
+    #[test]
+    fn probes_are_not_charged_to_the_calls() {
+        let with_probes = |work: u64, probes: [u64; 3]| {
+            probes.map(|probes| Round { probes, ..round((work + 7 * probes, false)) })
+        };
+        let (busy, idle) = (with_probes(1300, [90, 60, 3]), with_probes(300, [0, 30, 6]));
+        assert_eq!(per_probe(&[&busy, &idle]), 7);
+        assert_eq!(per_call(&busy, &idle, 7).unwrap(), 100);
+    }
+
+    fn round((instructions, has_gossip): (u64, bool)) -> Round {
+        Round { instructions, calls: 10, has_gossip, probes: 0 }
     }
 }
