@@ -22,10 +22,13 @@ cp Cargo.lock "$folder/$commit/"
 sed -i '/^object_store = /s/"=/"/' "$manifest"
 # Releases before object_store have too few of today's libraries to share their features.
 if grep -q '^object_store' "$manifest"; then
-    # A release that has its own copy of this crate cannot have today's beside it.
-    features=$folder/$commit/crates/features
-    [[ -d $features ]] || features=$PWD/crates/features
-    sed -i "/^\[dependencies\]/a features = { path = '$features' }" "$manifest"
+    # Today's crate `features` replaces the release's own, which would choose other features.
+    features="features = { path = '$PWD/crates/features' }"
+    if [[ -d $folder/$commit/crates/features ]]; then
+        rm -r "${folder:?}/$commit/crates/features"
+        sed -i "s|^features = { path = .*|$features|" "$manifest"
+    fi
+    sed -i "/^\[dependencies\]/a $features" "$manifest"
 fi
 # The crates of several releases have the same names and versions. Cargo keeps them apart only if a
 # setting differs.
