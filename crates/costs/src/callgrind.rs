@@ -112,7 +112,8 @@ mod tests {
     #[test]
     fn the_calls_of_a_function_are_added_up_over_its_callers() {
         let profile = "fn=(1) main\ncfn=(2) <Probes>::on_reply\ncalls=3 0\n0 90\n\
-                       fn=(2)\n0 90\nfn=(4) tick\ncfn=(2)\ncalls=5 0\n0 9\ncfn=(22) other\ncalls=7 0\n";
+                       fn=(2)\n0 90\nfn=(4) tick\ncfn=(2)\ncalls=5 0\n0 9\n\
+                       cfn=(22) other\ncalls=7 0\n";
         assert_eq!(count_calls(profile, ON_PROBE_REPLY), 8);
         assert_eq!(count_calls(profile, "missing"), 0);
     }
