@@ -207,7 +207,7 @@ fn stalled_watchers_of_large_values_take_little_memory_and_hold_up_nobody() {
     }
 
     let growth = cluster.memory_mib("client1").saturating_sub(before);
-    assert!(growth <= 150, "client1 has grown by {growth} MiB");
+    assert!(growth <= 140, "client1 has grown by {growth} MiB");
     let late: Vec<i64> = (0..6).flat_map(|_| revisions(&next(&mut stalled[0]))).collect();
     assert_eq!(late, written);
 }

@@ -162,8 +162,6 @@ fn a_read_through_a_million_values_takes_little_memory() {
     }
     cluster.kill9_all();
     cluster.deadline += Duration::from_secs(60);
-    // Huge pages add up to 50 MiB to the heaps of the reading threads, whatever they read.
-    cluster.variables.insert("MIMALLOC_ALLOW_THP", "0");
     cluster.start_processes(&[cluster.names().join(",")]);
     let before = cluster.memory_mib("learner1");
     assert!(read_all(&cluster.client(1), "prefix=none").is_empty());

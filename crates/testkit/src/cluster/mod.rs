@@ -382,7 +382,9 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
             config,
             own_files: BTreeMap::new(),
             programs: BTreeMap::new(),
-            variables: BTreeMap::new(),
+            // Huge pages add up to 50 MiB to a process at unpredictable times. Tests that measure
+            // the memory of a node would take that for memory that the node holds.
+            variables: BTreeMap::from([("MIMALLOC_ALLOW_THP", "0")]),
             ports,
             protection,
             running: BTreeMap::new(),
