@@ -97,21 +97,20 @@ fn a_leader_that_froze_finds_itself_replaced() {
     load.wait_for(&cluster, 50);
     let old = cluster.leader();
     cluster.pause(&old);
-    let proposers = cluster.names_of(Role::Proposer);
-    let others: Vec<&String> = proposers.iter().filter(|name| **name != old).collect();
-    let new = cluster.poll("another leads", || {
-        others
-            .iter()
-            .copied()
-            .find(|name| cluster.view_logs(name).is_some_and(|state| state["is_leader"] == true))
-    });
+    let mut others = cluster.names_of(Role::Proposer);
+    others.retain(|name| *name != old);
+    let wait_for_new_leader = || cluster.poll("another leads", || cluster.leader_of(&others));
+    wait_for_new_leader();
+    // Both proposers may start an election at the same moment, and the first winner then leads for
+    // only a few milliseconds. After these writes, the result is settled.
     load.wait_for(&cluster, 50);
+    let new = wait_for_new_leader();
     cluster.resume(&old);
     cluster.poll("the old leader follows", || {
         cluster.view_logs(&old).filter(|state| state["is_leader"] == false)
     });
     load.wait_for(&cluster, 50);
-    assert_eq!(cluster.leader(), *new, "one that comes back deposes nobody");
+    assert_eq!(cluster.leader(), new, "one that comes back deposes nobody");
     let books = load.finish();
     assert_eq!(books.others().len(), 0, "a client retries by itself: {:?}", books.others());
     books.check(&cluster.agreed_values(&LEARNERS));
