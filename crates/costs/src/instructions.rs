@@ -219,9 +219,10 @@ fn check_gossip<'r>(mut rounds: impl Iterator<Item = &'r Round>) -> Result<()> {
 
 /// The instructions of one probe and its reply, on all machines together.
 ///
-/// Under callgrind, round trips vary so much that a round has between none and a hundred probes.
-/// Two rounds of one scenario differ mainly in that number, so this is the median over such pairs
-/// of the additional instructions for each additional probe.
+/// A proposer sends extra probes when a reply is unusually slow, which often happens under
+/// callgrind. So the two seconds of a [`Round`] contain between none and a hundred probes, and two
+/// rounds of one scenario differ mainly in that number. For each such pair of rounds, this divides
+/// the additional instructions by the additional probes, and returns the median.
 fn per_probe(scenarios: &[&[Round]]) -> u64 {
     let mut estimates = Vec::new();
     for rounds in scenarios {
@@ -234,6 +235,7 @@ fn per_probe(scenarios: &[&[Round]]) -> u64 {
         }
     }
     let has_probes = scenarios.iter().copied().flatten().any(|round| round.probes > 0);
+    // This is no error, because `--binary` may name a release that sends no probes.
     if !has_probes {
         eprintln!("warning: no profile shows a probe; if paxosd sends any, correct ON_PROBE_REPLY");
     }
