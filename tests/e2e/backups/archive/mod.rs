@@ -91,6 +91,7 @@ fn a_wrong_key_and_a_bad_object_are_named_and_leave_no_result() {
     };
     both_fail("--key-file other", "key");
     both_fail("--key-file key --at 2020-01-01T00:00Z", "the nearest point is");
+    both_fail("--key-file key --before 999999", "wait for the next upload");
     for object in &objects[..2] {
         let good = fs::read(object).unwrap();
         fs::write(object, &good[..good.len() - 1]).unwrap();

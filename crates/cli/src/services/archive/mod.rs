@@ -192,8 +192,9 @@ pub(crate) fn replay_failure(
                 .hint("name one with --cluster ID")
         }
         ArchiveError::Outside(head) if is_end(head) => failure
-            .hint(nearest(head))
-            .append_hint("the archive ends there: later changes, if any, are not uploaded yet"),
+            .hint("if the moment is recent, wait for the next upload, and run this command again")
+            .append_hint(&nearest(head))
+            .append_hint("the archive ends there, so that point lacks all later changes"),
         ArchiveError::Broken(why, reached) if why.to_string().contains(NewerFormat::WORDS) => {
             let failure = failure.hint(NEWER_DATA_HINT);
             match reached {
