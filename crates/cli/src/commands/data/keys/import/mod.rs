@@ -112,6 +112,7 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     let mut import = Import::new(args, env).await?;
     import.lease_ttls.clone_from(saved.leases());
     import.summary.revision = saved.revision();
+    import.summary.is_from_etcd = true;
     if !args.dry_run {
         import
             .raise_revision_above_snapshot()

@@ -15,6 +15,9 @@ const SHOWN_KEY_BYTES_MAX: usize = 200;
 pub(super) struct Summary {
     /// The revision at which the file was saved, or 0 for JSON lines.
     pub(super) revision: u64,
+    /// Whether the file is a snapshot of etcd.
+    #[serde(skip)]
+    pub(super) is_from_etcd: bool,
     /// The revision to which the import raised the cluster's store before writing any key, or
     /// `None` if it did not raise the revision.
     pub(super) raised_to: Option<u64>,
@@ -97,9 +100,9 @@ impl Summary {
             let expired = count_with_noun(self.expired, "key");
             lines.push(format!("{expired} left out, because the lease has ended"));
         }
-        // Print lease ids as the source of the import shows them: hexadecimal for a snapshot, like
-        // etcdctl, and decimal for JSON lines.
-        let shown = |id: &i64| if *revision > 0 { format!("{id:x}") } else { id.to_string() };
+        // Print lease ids as the source of the import shows them: hexadecimal for a snapshot of
+        // etcd, like etcdctl, and otherwise decimal, like `paxosd leases`.
+        let shown = |id: &i64| if self.is_from_etcd { format!("{id:x}") } else { id.to_string() };
         let new = leases - &self.existing_leases;
         for (ids, time) in [(&new, "the full time"), (&self.existing_leases, "the time left")] {
             if !ids.is_empty() {
@@ -129,6 +132,7 @@ mod tests {
     fn the_summary_says_what_became_of_each_key() {
         let summary = Summary {
             revision: 70,
+            is_from_etcd: true,
             imported: 1,
             bytes: 2000,
             unchanged: 2,
@@ -144,6 +148,8 @@ mod tests {
             4 keys with another value or lease stayed; see --overwrite\n\
             2 leases with the full time; without a renewal, the keys end with it: 7, ff";
         assert_eq!(summary.to_text(false), expected);
+        let of_backup = Summary { is_from_etcd: false, ..summary };
+        assert!(of_backup.to_text(false).ends_with("the keys end with it: 7, 255"));
         let empty = Summary { revision: 1, ..Summary::default() };
         assert_eq!(empty.to_text(true), "would import 0 keys with 0 KiB, from revision 1");
     }
