@@ -70,6 +70,7 @@ fn a_machine_that_was_started_without_its_marker_joins_once_it_has_the_marker() 
     shell(&site, "mv paxosd-cluster/machine4 .; mv machine4/machine4.joins .");
     launch(&mut site, Path::new(PROGRAM), "machine4");
     site.wait("the members refuse it", || site.log("machine4").contains("403 Forbidden"));
+    site.wait("it logs the cause", || site.log("machine4").contains("without its .joins file"));
     site.wait_for("members", "has not started yet");
     site.kill("machine4");
     shell(&site, "mv machine4.joins machine4");

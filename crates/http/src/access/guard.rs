@@ -105,13 +105,23 @@ impl Guard {
                 .certificate
                 .as_ref()
                 .is_some_and(|presented| !self.peers.include(presented));
+            let may_be_machine = credentials.certificate.is_some()
+                && !is_excluded
+                && self.unlisted != UnlistedPermissions::All;
             let presented = credentials
                 .certificate
                 .map_or("none".to_owned(), |presented| presented.to_string());
+            // A refused node logs only the detail, so the detail names the usual causes.
+            let causes = if may_be_machine {
+                "; a machine is also refused if it was removed, or if it was started without its \
+                 .joins file"
+            } else {
+                ""
+            };
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
                     "only nodes make this call, and they show their certificate; this caller has \
-                     {presented}"
+                     {presented}{causes}"
                 ))
                 .hint(if is_excluded {
                     "it does not fit tls.peer_common_names or tls.peer_hostnames of this node"
