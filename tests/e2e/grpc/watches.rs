@@ -18,6 +18,7 @@ use testkit::layout::apart;
 use testkit::secured::without_tls;
 
 use super::{OK, PUT, RANGE, start_with, tolerate_load, when_writable};
+use crate::Cluster;
 use crate::support::released;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -189,7 +190,11 @@ fn progress_is_told_between_the_events_of_a_busy_watch() {
 #[test]
 fn stalled_watchers_of_large_values_take_little_memory_and_hold_up_nobody() {
     apart("it measures the memory of one node");
-    let (cluster, connection) = start_with(tolerate_load);
+    without_tls("the client for gRPC does not encrypt");
+    let mut cluster = Cluster::prepare(tolerate_load);
+    cluster.disable_huge_pages();
+    cluster.start_all();
+    let connection = when_writable(&cluster);
     let hot = WatchCreateRequest { prev_kv: true, ..of("hot") };
     let mut reader = begin(&connection, hot.clone());
     write(&connection, "hot", 1_000_000);

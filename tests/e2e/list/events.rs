@@ -162,6 +162,7 @@ fn a_read_through_a_million_values_takes_little_memory() {
     }
     cluster.kill9_all();
     cluster.deadline += Duration::from_secs(60);
+    cluster.disable_huge_pages();
     cluster.start_processes(&[cluster.names().join(",")]);
     let before = cluster.memory_mib("learner1");
     assert!(read_all(&cluster.client(1), "prefix=none").is_empty());

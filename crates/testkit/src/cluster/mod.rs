@@ -329,6 +329,12 @@ impl<C: Schema> Cluster<C> {
         procfs::resident(self.process(name).id()).unwrap() / 1024
     }
 
+    /// Switches huge pages off in the processes that start from now on. They add up to 50 MiB at
+    /// unpredictable times, which a test of small growth would take for memory that a node holds.
+    pub fn disable_huge_pages(&mut self) {
+        self.variables.insert("MIMALLOC_ALLOW_THP", "0");
+    }
+
     /// The process of a node that runs.
     pub fn pid(&self, name: &str) -> Pid {
         Pid::from_child(self.process(name))
@@ -382,9 +388,7 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
             config,
             own_files: BTreeMap::new(),
             programs: BTreeMap::new(),
-            // Huge pages add up to 50 MiB to a process at unpredictable times. Tests that measure
-            // the memory of a node would take that for memory that the node holds.
-            variables: BTreeMap::from([("MIMALLOC_ALLOW_THP", "0")]),
+            variables: BTreeMap::new(),
             ports,
             protection,
             running: BTreeMap::new(),
