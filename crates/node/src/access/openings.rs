@@ -80,7 +80,7 @@ fn certificate_impersonation_risk(guard: &Guard, peers: &Certificates) -> Option
         advice: format!(
             "Restart the members one at a time with --peer-cert-allowed-cn \
              (tls.peer_common_names). List the common names of all peer certificates, such as \
-             `{}`. No caller may have one of them.",
+             `{}`, separated by commas. No caller may have one of them.",
             peers.own()?.common_name().escape_debug()
         ),
     })
