@@ -101,36 +101,7 @@ impl Guard {
         }
         let credentials = self.credentials_of(request);
         if needs_tls && needs == Needs::Node && !self.has_node_certificate(&credentials, needs) {
-            let is_excluded = credentials
-                .certificate
-                .as_ref()
-                .is_some_and(|presented| !self.peers.include(presented));
-            let may_be_machine = credentials.certificate.is_some()
-                && !is_excluded
-                && self.unlisted != UnlistedPermissions::All;
-            let presented = credentials
-                .certificate
-                .map_or("none".to_owned(), |presented| presented.to_string());
-            // A refused node logs only the detail, so the detail names the usual causes.
-            let causes = if may_be_machine {
-                "; a machine is also refused if it was removed, or if it was started without its \
-                 .joins file"
-            } else {
-                ""
-            };
-            return Err(Problem::forbidden("Certificate required")
-                .detail(format!(
-                    "only nodes make this call, and they show their certificate; this caller has \
-                     {presented}{causes}"
-                ))
-                .hint(if is_excluded {
-                    "it does not fit tls.peer_common_names or tls.peer_hostnames of this node"
-                } else if self.unlisted == UnlistedPermissions::All {
-                    "a node's certificate has its name, its host, localhost and 127.0.0.1"
-                } else {
-                    "the configuration of this node must list the caller's machine"
-                })
-                .into());
+            return Err(self.node_certificate_error(credentials.certificate.as_deref()).into());
         }
         let identity = self.identify_caller(&credentials, needs)?;
         check_cross_site_write(&identity, credentials.is_password, request)?;
@@ -373,6 +344,37 @@ impl Guard {
         let is_key = self.keys.as_ref().is_some_and(|keys| keys.accepts(hash));
         let account = self.tokens.as_ref().and_then(|tokens| tokens.find_by_token(hash));
         if is_key { Some(Identity::Node) } else { account.map(Identity::Token) }
+    }
+
+    /// Returns the 403 error for a call that only nodes may make, if the `presented` certificate is
+    /// not that of a node.
+    ///
+    /// A refused node logs only the detail, because hints are written for callers. So the detail
+    /// names the usual causes for which a machine is refused.
+    fn node_certificate_error(&self, presented: Option<&Certificate>) -> Problem {
+        const MUST_BE_LISTED: &str =
+            "the configuration of this node must list the caller's machine";
+        let (causes, hint) = match presented {
+            Some(certificate) if !self.peers.include(certificate) => {
+                ("", "it does not fit tls.peer_common_names or tls.peer_hostnames of this node")
+            }
+            _ if self.unlisted == UnlistedPermissions::All => {
+                ("", "a node's certificate has its name, its host, localhost and 127.0.0.1")
+            }
+            Some(_) => (
+                "; a machine is also refused if it was removed, or if it was started without its \
+                 .joins file",
+                MUST_BE_LISTED,
+            ),
+            None => ("", MUST_BE_LISTED),
+        };
+        let presented = presented.map_or("none".to_owned(), ToString::to_string);
+        Problem::forbidden("Certificate required")
+            .detail(format!(
+                "only nodes make this call, and they show their certificate; this caller has \
+                 {presented}{causes}"
+            ))
+            .hint(hint)
     }
 
     /// Returns the 401 error for a caller that presents no usable credentials.
