@@ -43,6 +43,40 @@ fn the_check_passes_while_etcd_writes_its_files() {
 
 #[test]
 #[ignore = "needs etcd and etcdctl"]
+fn the_check_warns_of_a_token_that_is_easy_to_guess() {
+    let group = Group::of_etcd::<2>(Site::new(), "http", "");
+    let secret = group.site.ok("token");
+    let secret = secret.lines().next().unwrap();
+    for (token, is_guessable) in [("etcd-cluster", true), ("shop-prod", true), (secret, false)] {
+        let flags = format!("--check --initial-cluster-token={token}");
+        let (has_succeeded, printed) = group.run_paxosd(0, &flags);
+        assert!(has_succeeded, "{token}: {printed}");
+        assert_eq!(printed.contains("no secret token"), is_guessable, "{token}: {printed}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_check_warns_if_the_certificate_of_a_user_would_open_the_peer_port() {
+    let mut group = Group::of_etcd::<1>(Site::new(), "https", "");
+    let one_ca = "--client-cert-auth --trusted-ca-file peer-ca.crt";
+    let warning = |group: &Group, flags: &str| {
+        let (has_succeeded, printed) = group.run_paxosd(0, &format!("--check {flags}"));
+        assert!(has_succeeded, "{flags}: {printed}");
+        printed.lines().find(|line| line.contains("the same CA")).map(str::to_owned)
+    };
+    assert_eq!(warning(&group, one_ca), None, "without users, all callers have all permissions");
+
+    group.enable_users();
+    group.stop(0, Signal::TERM);
+    let advice = warning(&group, one_ca).expect("a warning");
+    assert!(advice.contains("such as `peer`, separated by commas"), "{advice}");
+    assert_eq!(warning(&group, &format!("{one_ca} --peer-cert-allowed-cn other,peer")), None);
+    assert_eq!(warning(&group, "--client-cert-auth --trusted-ca-file client-ca.crt"), None);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
 fn the_check_fails_if_the_takeover_would_be_refused() {
     let mut group = Group::of_etcd::<1>(Site::new(), "http", "");
     group.stop(0, Signal::TERM);

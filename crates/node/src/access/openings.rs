@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use paxosd_config::Config;
-use paxosd_core::kv::users::ROOT;
+use paxosd_core::kv::users::{ROOT, Table};
 use paxosd_core::types::Role;
 use paxosd_http::tls::descends_from;
 use paxosd_http::{Certificates, Guard};
@@ -15,6 +15,7 @@ use paxosd_survey::Opening;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+use super::Access;
 use crate::Shared;
 
 /// Returns the path of a marker file beside `key_file`. `paxosd etcd` writes the marker if it has
@@ -31,13 +32,7 @@ pub(super) async fn check_impersonation_risks(shared: &Shared) {
     let guard = shared.access.guard();
     let mut found = Vec::new();
     if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
-        // Check whether the port for nodes and the port for callers trust the same CA. If callers
-        // have no CA, `callers.pem().authorities` holds that port's own certificate chain instead.
-        if let [Some(peers), Some(callers)] = shared.access.certificates()
-            && descends_from(&callers.pem().authorities, &peers.pem().authorities)
-        {
-            found.extend(certificate_impersonation_risk(&guard, &peers));
-        }
+        found.extend(guard.table().and_then(|users| shared.access.shared_ca_risk(users)));
         let exposed =
             shared.member_table().and_then(|member_table| member_table.table().exposed_key);
         found.extend(
@@ -52,9 +47,28 @@ pub(super) async fn check_impersonation_risks(shared: &Shared) {
     }
 }
 
+impl Access {
+    /// Returns a warning if both ports trust the same CA, and one of the `users` could therefore
+    /// use its certificate to pose as a node.
+    #[doc(hidden)]
+    pub fn shared_ca_risk(&self, users: &Table) -> Option<Opening> {
+        let [Some(peers), Some(callers)] = self.certificates() else { return None };
+        // If callers have no CA, `callers.pem().authorities` holds the certificate chain of their
+        // port instead.
+        if !descends_from(&callers.pem().authorities, &peers.pem().authorities) {
+            return None;
+        }
+        certificate_impersonation_risk(&self.guard(), &peers, users)
+    }
+}
+
 /// Returns a warning if the peer port would accept a caller's certificate as that of a node. Call
 /// this only if both ports trust the same CA.
-fn certificate_impersonation_risk(guard: &Guard, peers: &Certificates) -> Option<Opening> {
+fn certificate_impersonation_risk(
+    guard: &Guard,
+    peers: &Certificates,
+    users: &Table,
+) -> Option<Opening> {
     let allowed = &guard.peers;
     let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
     let is_of_machine = |name: &String| hosts().any(|host| host.eq_ignore_ascii_case(name));
@@ -64,8 +78,7 @@ fn certificate_impersonation_risk(guard: &Guard, peers: &Certificates) -> Option
     let whose = if allowed.common_names.is_empty() {
         "a caller".to_owned()
     } else {
-        let mut limited =
-            guard.table()?.users.iter().filter(|(_, user)| !user.roles.contains(ROOT));
+        let mut limited = users.users.iter().filter(|(_, user)| !user.roles.contains(ROOT));
         let (name, _) = limited.find(|(name, user)| {
             let common_name = user.credential.common_name(name);
             allowed.common_names.iter().any(|allowed_name| Some(&**allowed_name) == common_name)
@@ -78,9 +91,9 @@ fn certificate_impersonation_risk(guard: &Guard, peers: &Certificates) -> Option
              its certificate names the host of a member."
         ),
         advice: format!(
-            "Restart the members one at a time with --peer-cert-allowed-cn \
-             (tls.peer_common_names). List the common names of all peer certificates, such as \
-             `{}`, separated by commas. No caller may have one of them.",
+            "Start each member with --peer-cert-allowed-cn (tls.peer_common_names). List the \
+             common names of all peer certificates, such as `{}`, separated by commas. No caller \
+             may have one of them. In a running cluster, restart the members one at a time.",
             peers.own()?.common_name().escape_debug()
         ),
     })

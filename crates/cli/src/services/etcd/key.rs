@@ -64,8 +64,7 @@ pub(super) fn ensure_node_key_file(
         let file = file.display();
         flags.add_warning(format!("--initial-cluster-token is ignored: the key in {file} counts"));
     }
-    let weak = token.as_deref().filter(|text| is_guessable(text)).into_iter().chain(EXAMPLE_TOKENS);
-    if let Some(key) = weak.map(key_from_token).find(|key| stored.contains(key)) {
+    if let Some(key) = find_guessable_key(&stored, flags) {
         // Record that the key is guessable. Errors of this write and of the next are ignored,
         // because a full disk must not make the start fail.
         write_if_changed(&guessable_key_file(&file), &key).ok();
@@ -98,6 +97,19 @@ pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags:
                     .is_none_or(|token| token == DEFAULT_CLUSTER_TOKEN)
         }
     }
+}
+
+/// Whether the shared node key derives from a token that is easy to guess. If no key is stored yet,
+/// the result applies to the key that a first start would store.
+pub(super) fn is_key_guessable(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
+    let will_be_random = members.is_single_member() && !dir.node_key_file().exists();
+    !will_be_random && find_guessable_key(&stored_or_derived_keys(dir, flags), flags).is_some()
+}
+
+/// Returns a key in the text `keys` that derives from a token that is easy to guess.
+fn find_guessable_key(keys: &str, flags: &Flags) -> Option<String> {
+    let given = flags.text("initial-cluster-token").filter(|token| is_guessable(token));
+    given.into_iter().chain(EXAMPLE_TOKENS).map(key_from_token).find(|key| keys.contains(key))
 }
 
 /// Derives the shared node key from a value of `--initial-cluster-token`.

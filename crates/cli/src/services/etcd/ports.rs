@@ -119,11 +119,19 @@ fn translate_peer_auth_flags(
     } else {
         refuse_unused_tls_flags(flags, "peer-", "listen-peer-urls")?;
     }
-    if key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
+    // Each start warns only of the worst case. `--check` is stricter, because it runs while the
+    // token is still easy to change.
+    let has_no_secret = if flags.is_on("check") {
+        key::is_key_guessable(dir, members, flags)
+    } else {
+        key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback)
+    };
+    if has_no_secret {
         flags.add_warning(
             "the peer port has no CA and no secret token, so anyone who reaches it has all \
-             permissions. Before the first start, give all members one secret from `paxosd token` \
-             as --initial-cluster-token. Later, replace the key in node.key on all members instead",
+             permissions. A label is easy to guess. Before the first start of paxosd, give all \
+             members one secret from `paxosd token` as --initial-cluster-token. Later, replace the \
+             key in node.key on all members instead",
         );
     }
     document.set("api", "node_key_file", dir.node_key_file());

@@ -4,8 +4,10 @@ use bytesize::ByteSize;
 use paxosd_config::Env;
 use paxosd_core::kv::Store;
 use paxosd_core::takeover::EtcdLog;
+use paxosd_node::access::Access;
 use paxosd_node::capacity::memory_bytes;
 use paxosd_storage::free_bytes;
+use paxosd_survey::Opening;
 use paxosd_survey::capacity::memory_needed;
 
 use super::member_list::{check_own_url, members_of, warnings};
@@ -35,13 +37,20 @@ pub(super) fn check_takeover(
     }
     let setup = Setup::new(flags, &members_of(&log.members, log.member_id, flags)?, dir, env)?;
     setup.check_format()?;
-    check_flags(&setup)?;
+    let access = check_flags(&setup)?;
     let warn = |text: String| output::print_to_stderr(&format!("warning: {text}"));
     warnings(&log.members, flags).into_iter().for_each(warn);
     if flags.text("trusted-ca-file").is_some() {
         warn(CERTIFICATE_VERSION_WARNING.to_owned());
     }
     let store = etcd.replay(&setup.config, &mut { warn })?;
+    // etcd's peer port gives no access to the keys, so this risk would begin with the takeover.
+    if store.users().is_enabled
+        && let Some(access) = access
+        && let Some(Opening { text, advice }) = access.shared_ca_risk(store.users())
+    {
+        warn(format!("{text} {advice}"));
+    }
     output::print_line(&describe_data(log, &store))?;
     check_space(&store, &setup)?;
     output::print_line(&match (log.members.len(), setup.has_peer_ca()) {
@@ -54,16 +63,17 @@ pub(super) fn check_takeover(
     })
 }
 
-/// Prints the warnings about the flags, and checks the certificates that they name.
-pub(super) fn check_flags(setup: &Setup) -> Result<(), Failure> {
+/// Prints the warnings about the flags, and checks the certificates that they name. Returns
+/// the member's credentials, or `None` if the member has automatic certificates.
+pub(super) fn check_flags(setup: &Setup) -> Result<Option<Access>, Failure> {
     for warning in &setup.flags.warnings {
         output::print_to_stderr(&format!("warning: {warning}"));
     }
     // Automatic certificates do not exist before the first start.
     if setup.flags.is_on("auto-tls") || setup.flags.is_on("peer-auto-tls") {
-        return Ok(());
+        return Ok(None);
     }
-    setup.read_access().map(drop)
+    setup.read_access().map(Some)
 }
 
 fn describe_data(log: &EtcdLog, store: &Store) -> String {
