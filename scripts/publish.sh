@@ -28,8 +28,8 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/lib/release.sh
 source scripts/lib/release.sh
 
+check_tag "$1"
 version=$(source_version)
-[[ $1 == "v$version" ]] || fail "Cargo.toml has version $version, but the tag is $1"
 # Docker would take a first part that does not look like a host for an account of its default
 # registry, and Helm would not.
 registry=${2%/}

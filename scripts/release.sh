@@ -19,11 +19,8 @@ if [[ ${1:-} == --in-container || ${1:-} == --describe ]]; then
     option=$1
     shift
 fi
+check_tag "$*" || exit 2
 version=$(source_version)
-if [[ $* != "v$version" ]]; then
-    printf 'release.sh: Cargo.toml has version %s; run scripts/release.sh v%s\n' "$version"{,} >&2
-    exit 2
-fi
 
 # build SCRIPT: builds the packages with this script, and the image from the Debian package.
 build() {

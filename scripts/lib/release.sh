@@ -7,6 +7,16 @@ source_version() {
     sed -n '/^version = "/{s///;s/".*//p;q}' Cargo.toml
 }
 
+# check_tag TAG: fails with a message unless TAG is the tag for the version in Cargo.toml.
+check_tag() {
+    local version
+    version=$(source_version)
+    [[ $1 != "v$version" ]] || return 0
+    printf '%s: Cargo.toml has version %s, so the tag must be v%s, not "%s"\n' \
+        "${0##*/}" "$version" "$version" "$1" >&2
+    return 1
+}
+
 # Prints the time to record in the packages, so that the same sources give the same package.
 source_date() {
     printf '%s\n' "${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
