@@ -22,8 +22,9 @@
 # It keeps to what the classic builder of Docker 20.10 knows, so that every builder takes it.
 
 # The program is linked with the C library of Debian 12, as in the Debian package. It therefore also
-# runs if RUNTIME_IMAGE names an image of Debian 12.
-ARG RUST_IMAGE=rust:1-bookworm
+# runs if RUNTIME_IMAGE names an image of Debian 12. The tag names the version of Rust, because Docker
+# would reuse an older `rust:1` image from its cache, which cannot compile paxosd.
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 # No default: the classic builder runs the stages of the target `etcd` for the default image too,
 # and that build must not need etcd's image.

@@ -10,32 +10,34 @@ permissions:
   contents: read
 
 jobs:
+  # The gate takes an hour, so it waits for the quick check of the tag.
   gate:
+    needs: check
     uses: ./.github/workflows/gate.yaml
 
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup default 1.100.1 # As in the gate.
       - run: .ci/release check "$GITHUB_REF_NAME"
 
   # The optimised build runs paxosd under load, so each architecture needs a runner of its own. The
   # compiler and the C library come from a container, and not from the runner.
   build:
-    needs: [gate, check]
+    needs: gate
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: .ci/release build "$GITHUB_REF_NAME"
         env:
           PACKAGE_MAINTAINER: ${{ vars.PACKAGE_MAINTAINER }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ runner.arch }}
           path: dist/release/paxosd* # The next job writes one SHA256SUMS for all files.
@@ -48,8 +50,8 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true

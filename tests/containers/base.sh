@@ -2,7 +2,7 @@
 # Makes the two images that the container tests build upon, out of Debian packages and without an
 # image registry:
 #   paxosd-test-debian  a small Debian, in which packages can be installed; stands in for
-#                     rust:1-bookworm, as its build stage compiles nothing where a finished binary
+#                     the Rust image, as its build stage compiles nothing where a finished binary
 #                     is given
 #   paxosd-test-bare  has the libraries that paxosd is linked with and nothing else, no shell
 #                     either; stands in for the Dockerfile's RUNTIME_IMAGE

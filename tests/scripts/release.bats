@@ -144,6 +144,17 @@ SCRIPT
     [[ $(<"$CALLS") == *'cargo deny check'*" rust:$rust-bookworm "*'gh release '*--prerelease* ]]
 }
 
+@test "the first step of a release refuses a tag that differs from the version" {
+    with_small_program 1.2.3
+    run .ci/release check v1.2.4
+    [[ $status -eq 1 && $output == *'the tag must be v1.2.3, not "v1.2.4"'* && ! -e $CALLS ]]
+}
+
+@test "the image is compiled with the oldest Rust that Cargo.toml allows" {
+    rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+    grep -Fx "ARG RUST_IMAGE=rust:$rust-bookworm" Dockerfile
+}
+
 @test "a package that needs a newer C library than Ubuntu 22.04 has is not released" {
     with_small_program 1.2.3
     with_fake_docker amd64
