@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use super::etcd_flags::{CERTIFY, shell};
+use super::group::Group;
 use super::logins::{enable, start};
 use super::member::Member;
 use super::site::Site;
@@ -39,6 +40,35 @@ fn a_key_from_a_label_is_replaced_while_the_members_run() {
         raw::call(a.peer_port, "GET", "/keys", &[&shown], b"").status
     };
     assert_eq!([old, new].map(read), [403, 200]);
+}
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn a_new_member_is_told_that_the_others_do_not_allow_its_common_name() {
+    let mut group = Group::of::<1>("https");
+    let certify = "openssl req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256 \
+                   -subj /CN=new -keyout new.key -out new.crt -CA peer-ca.crt -CAkey peer-ca.key \
+                   -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1";
+    shell(&group.site, certify);
+    let restart_allowing = |group: &mut Group, names: &str| {
+        group.site.kill("m1");
+        group.members[0].start(&mut group.site, &format!("--peer-cert-allowed-cn {names}"));
+    };
+    restart_allowing(&mut group, "peer");
+    group.wait_until_healthy();
+    let (mut new, _) = group.announce("b", false);
+    // The new member also calls an address at which nothing listens. That must not hide the cause.
+    let unused_port = group.site.reserved.take();
+    let unused = group.url(unused_port);
+    new.flags = new.flags.replace("peer.", "new.").replace(",b=", &format!(",gone={unused},b="));
+    group.start(new);
+    for name in ["b", "m1"] {
+        let names_cause = || group.site.log(name).contains("add `new` to that list on all members");
+        group.site.wait(&format!("{name} logs the cause"), names_cause);
+    }
+
+    restart_allowing(&mut group, "peer,new");
+    group.wait_until_healthy();
 }
 
 #[test]

@@ -164,13 +164,22 @@ fn check_caller_is_machine(
     let guard = shared.access.guard();
     let secured = request.extensions().get::<Secured>();
     let presented = secured.and_then(|secured| secured.certificate.clone());
-    match presented
-        .filter(|certificate| certificate.is_of_a_node() && guard.peers.include(certificate))
-    {
-        None if guard.needs_tls => Err(Problem::forbidden("Certificate required")
-            .detail("only machines make this call, with TLS and the certificate of a peer")),
-        certificate => Ok(certificate),
+    let presented = presented.filter(|certificate| certificate.is_of_a_node());
+    let refusal = presented.as_ref().and_then(|certificate| guard.peers.refusal_of(certificate));
+    let allowed = presented.filter(|_| refusal.is_none());
+    if allowed.is_some() || !guard.needs_tls {
+        return Ok(allowed);
     }
+    let problem = Problem::forbidden("Certificate required");
+    let Some(why) = refusal else {
+        return Err(
+            problem.detail("only machines make this call, with TLS and the certificate of a peer")
+        );
+    };
+    if let Some(certificates) = shared.access.tls().now() {
+        certificates.warn(&format!("refused a machine: {why}"));
+    }
+    Err(problem.detail(why))
 }
 
 /// Rejects a machine name that is too long, or contains control characters.

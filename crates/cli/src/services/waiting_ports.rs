@@ -79,8 +79,9 @@ impl Wait {
         title: "This machine waits to join its cluster",
         prefix: WAITING_TO_JOIN_PREFIX,
         field: "joining",
-        hint: "start the other members, or correct their addresses on this machine; if no member \
-               has data, restore a backup on one of them",
+        hint: "if a member has given a reason, act on that reason. Otherwise start the other \
+               members, or correct their addresses on this machine; if no member has data, restore \
+               a backup on one of them",
         interruption: "stopped before it had joined the cluster",
         metrics: "",
     };

@@ -222,15 +222,12 @@ impl Guard {
                 .token
                 .zip(self.keys.as_ref())
                 .is_some_and(|(token, keys)| keys.accepts(&token));
-            return match credentials
-                .certificate
-                .as_ref()
-                .filter(|presented| !self.peers.include(presented))
-            {
-                _ if is_key => Ok(Identity::Node),
-                Some(presented) => Err(peer_not_allowed_error(presented)),
-                None => Err(nodes_only_error()),
-            };
+            if is_key {
+                return Ok(Identity::Node);
+            }
+            let presented = credentials.certificate.as_ref();
+            let refusal = presented.and_then(|certificate| self.peers.refusal_of(certificate));
+            return Err(refusal.map_or_else(nodes_only_error, peer_not_allowed_error));
         }
         if credentials.is_at_callers_port() && needs == Needs::Node {
             return Err(nodes_only_error());
@@ -352,41 +349,49 @@ impl Guard {
     /// A refused node logs only the detail, because hints are written for callers. So the detail
     /// names the usual causes for which a machine is refused.
     fn node_certificate_error(&self, presented: Option<&Certificate>) -> Problem {
-        const MUST_BE_LISTED: &str =
-            "the configuration of this node must list the caller's machine";
-        let (causes, hint) = match presented {
-            Some(certificate) if !self.peers.include(certificate) => {
-                ("", "it does not fit tls.peer_common_names or tls.peer_hostnames of this node")
-            }
-            _ if self.unlisted == UnlistedPermissions::All => {
-                ("", "a node's certificate has its name, its host, localhost and 127.0.0.1")
-            }
-            Some(_) => (
+        let problem = Problem::forbidden("Certificate required");
+        if let Some(why) = presented.and_then(|certificate| self.peers.refusal_of(certificate)) {
+            return problem.detail(why);
+        }
+        let (causes, hint) = if self.unlisted == UnlistedPermissions::All {
+            ("", "a node's certificate has its name, its host, localhost and 127.0.0.1")
+        } else {
+            (
                 "; a machine is also refused if it was removed, or if it was started without its \
                  .joins file",
-                MUST_BE_LISTED,
-            ),
-            None => ("", MUST_BE_LISTED),
+                "the configuration of this node must list the caller's machine",
+            )
         };
-        let presented = presented.map_or("none".to_owned(), ToString::to_string);
-        Problem::forbidden("Certificate required")
+        let presented =
+            presented.map_or("none".to_owned(), |certificate| format!("{certificate}{causes}"));
+        problem
             .detail(format!(
                 "only nodes make this call, and they show their certificate; this caller has \
-                 {presented}{causes}"
+                 {presented}"
             ))
             .hint(hint)
     }
 
     /// Returns the 401 error for a caller that presents no usable credentials.
     fn missing_credentials_error(&self, credentials: &Credentials) -> Problem {
+        let title = if self.needs_certificate { "Certificate required" } else { "Token required" };
+        let problem = Problem::unauthorized(title);
+        if credentials.certificate.as_ref().is_some_and(|shown| self.names_unlisted_machine(shown))
+        {
+            return problem
+                .detail(
+                    "the caller has the certificate of a machine that is not a member, for example \
+                     because the machine was removed",
+                )
+                .hint("run the command on a member, or use the token or certificate of a user");
+        }
         if !self.needs_certificate {
-            return Problem::unauthorized("Token required")
-                .detail("this call needs a token, and the request has none");
+            return problem.detail("this call needs a token, and the request has none");
         }
         let or_token = if self.tokens.is_some() { ", or a token" } else { "" };
         let presented =
             if credentials.certificate.is_some() { "one of another CA" } else { "none" };
-        Problem::unauthorized("Certificate required")
+        problem
             .detail(format!(
                 "this call needs a certificate from the CA in tls.client_ca_file{or_token}; the \
                  caller has {presented}"
@@ -395,12 +400,7 @@ impl Guard {
     }
 }
 
-fn peer_not_allowed_error(certificate: &Certificate) -> Denial {
-    let why = format!(
-        "the certificate of `{}` does not fit --peer-cert-allowed-cn or \
-         --peer-cert-allowed-hostname",
-        certificate.common_name().escape_debug()
-    );
+fn peer_not_allowed_error(why: String) -> Denial {
     Problem::forbidden("Not allowed").detail(why).hint("callers use the other port").into()
 }
 

@@ -73,10 +73,37 @@ impl AllowedPeers {
     #[doc(hidden)]
     #[must_use]
     pub fn include(&self, certificate: &Certificate) -> bool {
-        let Self { common_names, hostnames } = self;
-        (common_names.is_empty()
-            || common_names.iter().any(|name| **name == *certificate.common_name))
-            && (hostnames.is_empty() || hostnames.iter().any(|host| certificate.is_of(host)))
+        self.allow_common_name(certificate)
+            && (self.hostnames.is_empty()
+                || self.hostnames.iter().any(|host| certificate.is_of(host)))
+    }
+
+    /// Explains why `certificate` is not allowed, and what to do about it. Returns `None` if the
+    /// certificate is allowed. The text is for the refused caller, so it does not reveal the lists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusal_of(&self, certificate: &Certificate) -> Option<String> {
+        if self.include(certificate) {
+            return None;
+        }
+        let name = certificate.common_name.escape_debug();
+        Some(if self.allow_common_name(certificate) {
+            format!(
+                "the certificate of `{name}` has none of the host names in \
+                 --peer-cert-allowed-hostname (tls.peer_hostnames) of the called member"
+            )
+        } else {
+            format!(
+                "the common name `{name}` is not in --peer-cert-allowed-cn \
+                 (tls.peer_common_names) of the called member; if the caller is a member too, add \
+                 `{name}` to that list on all members"
+            )
+        })
+    }
+
+    fn allow_common_name(&self, certificate: &Certificate) -> bool {
+        self.common_names.is_empty()
+            || self.common_names.iter().any(|name| **name == *certificate.common_name)
     }
 }
 

@@ -155,7 +155,10 @@ impl ClusterView<'_> {
         };
         Some(match stage {
             MachineStage::Unstarted => {
-                format!("Start {name} {start}. If it is lost, run `{remove}`.")
+                format!(
+                    "Start {name} {start}. If it is running already, its log says why it cannot \
+                     join. If it is lost, run `{remove}`."
+                )
             }
             MachineStage::CatchingUp => format!("Wait. If it is lost, run `{remove}`."),
             MachineStage::NotVoting => format!("Run `{promote}`. Or take it out with `{remove}`."),

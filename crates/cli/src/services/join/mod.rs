@@ -76,6 +76,8 @@ pub(crate) struct JoiningMachine<'a> {
 enum JoinOutcome {
     /// The peer gave no usable response, for this reason.
     Silent(String),
+    /// The peer does not accept this machine's certificate, for this reason.
+    Forbidden(String),
     /// The peer belongs to another cluster, or its entry for this machine does not match.
     OtherCluster,
     /// The peer's cluster does not record its machines in the replicated log (the table of
@@ -152,7 +154,9 @@ impl JoiningMachine<'_> {
                 JoinOutcome::NoTable | JoinOutcome::NotAdded | JoinOutcome::OtherCluster => {
                     return Ok(verdict);
                 }
-                JoinOutcome::Silent(why) | JoinOutcome::NotNow(why) => why,
+                JoinOutcome::Silent(why)
+                | JoinOutcome::Forbidden(why)
+                | JoinOutcome::NotNow(why) => why,
             };
             if is_newly_without_table
                 || last_reported_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT)
@@ -215,7 +219,7 @@ impl JoiningMachine<'_> {
             best = std::cmp::max_by_key(best, verdict, JoinOutcome::precedence);
             match best {
                 JoinOutcome::Welcome(..) => break,
-                JoinOutcome::Silent(_) => {}
+                JoinOutcome::Silent(_) | JoinOutcome::Forbidden(_) => {}
                 JoinOutcome::OtherCluster
                 | JoinOutcome::NoTable
                 | JoinOutcome::NotAdded
@@ -264,12 +268,17 @@ impl JoiningMachine<'_> {
             Ok(JoinResponse::NoTable(_)) => JoinOutcome::OtherCluster,
             Ok(JoinResponse::NotAdded) => JoinOutcome::NotAdded,
             Ok(JoinResponse::NotNow(why)) => JoinOutcome::NotNow(format!("{peer} says: {why}")),
-            Err(_) => JoinOutcome::Silent(match reason(&reply.body) {
+            Err(_) => match reason(&reply.body).unwrap_or(reply.status.to_string()) {
                 // The peer is waiting to join too. Do not quote its reason, which may in turn quote
                 // the reason of this machine.
-                Some(why) if why.contains(WAITING_TO_JOIN_PREFIX) => format!("{peer} waits too"),
-                why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
-            }),
+                why if why.contains(WAITING_TO_JOIN_PREFIX) => {
+                    JoinOutcome::Silent(format!("{peer} waits too"))
+                }
+                why if reply.status == StatusCode::FORBIDDEN => {
+                    JoinOutcome::Forbidden(format!("{peer} refuses this machine: {why}"))
+                }
+                why => JoinOutcome::Silent(format!("{peer} says: {why}")),
+            },
         }
     }
 
@@ -331,7 +340,7 @@ impl JoinOutcome {
     /// the outcome is stored in `received_table`.
     fn into_start_input(self, received_table: &mut Option<LocalMemberTable>) -> Peers {
         match self {
-            Self::Silent(_) => Peers::Silent,
+            Self::Silent(_) | Self::Forbidden(_) => Peers::Silent,
             Self::NoTable => Peers::NoTable,
             Self::OtherCluster | Self::NotAdded | Self::NotNow(_) => Peers::NotListed,
             Self::Welcome(member_table, _) => {
@@ -345,11 +354,12 @@ impl JoinOutcome {
     const fn precedence(&self) -> u8 {
         match self {
             Self::Silent(_) => 0,
-            Self::OtherCluster => 1,
-            Self::NoTable => 2,
-            Self::NotAdded => 3,
-            Self::NotNow(_) => 4,
-            Self::Welcome(..) => 5,
+            Self::Forbidden(_) => 1,
+            Self::OtherCluster => 2,
+            Self::NoTable => 3,
+            Self::NotAdded => 4,
+            Self::NotNow(_) => 5,
+            Self::Welcome(..) => 6,
         }
     }
 }
