@@ -63,6 +63,10 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
     // With a configuration file, the command would ask the members instead.
     let why = text(&site.run_after("unset PAXOSD_CONFIG", &format!("why --url {url}")));
     assert!(why.contains("has removed machine3"), "{why}");
+    let backup = site.run("backup --stale --name machine3 last.backup");
+    let printed = text(&backup);
+    assert!(backup.status.success() && printed.contains("is complete"), "{printed}");
+    assert!(printed.contains("only the writes that learner3 has stored"), "{printed}");
     site.ok("members add machine3");
     site.wait("it serves again", || curl("/readyz") == "200 2");
     site.ok("keys put a 1 --timeout-ms 60000");

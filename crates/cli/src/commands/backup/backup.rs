@@ -149,6 +149,12 @@ impl BackupDownload {
         if !body.is_stream() {
             return Err(Failure::new(Exit::Error, format!("{learner} did not send a backup")));
         }
+        if is_stale {
+            output::print_to_stderr(&format!(
+                "warning: with --stale, the backup has only the writes that {learner} has stored; \
+                 newer writes may be missing"
+            ));
+        }
         Ok(Self { learner_name: learner, body })
     }
 
