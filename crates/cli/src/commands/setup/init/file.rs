@@ -50,12 +50,20 @@ pub(super) fn with_new_hosts(
     hosts: &[String],
     removed: Option<&str>,
 ) -> Result<Config, Failure> {
-    with_machine_lines(
-        file,
-        old,
-        |indent| new_machine_lines(indent, first, NodeIdAllocator::of(old), hosts),
-        removed,
-    )
+    let lines = |indent: &str| new_machine_lines(indent, first, NodeIdAllocator::of(old), hosts);
+    with_machine_lines(file, old, lines, removed).map_err(|failure| {
+        // Two machines with different ports may share a host, so only a failure shows a conflict.
+        // That failure names a line of the file, although the mistake is in the arguments.
+        let has_new_host = |machine: &&MachineConfig| {
+            Some(&*machine.name) != removed
+                && hosts.iter().any(|host| host.eq_ignore_ascii_case(&machine.host))
+        };
+        let Some(MachineConfig { name, host, .. }) = old.machines.iter().find(has_new_host) else {
+            return failure;
+        };
+        Failure::new(failure.exit, format!("{name} already has the host {host}"))
+            .hint("give the host of the new machine; `paxosd members` shows the existing machines")
+    })
 }
 
 /// Like `with_new_hosts`, but with the numbers and ids that the running cluster has assigned to the
@@ -215,6 +223,16 @@ mod tests {
         let new = with_new_hosts("c", &old, 4, &hosts("d"), Some("machine3")).unwrap();
         let expected = text.replace("3, host: \"c\", number: 3", "4, host: \"d\", number: 4");
         assert_eq!(new.text(), expected + "\n");
+    }
+
+    #[test]
+    fn the_host_of_a_remaining_machine_is_refused_by_the_name_of_that_machine() {
+        let old = new_cluster_config("c", "paxos", &hosts("a b c")).unwrap();
+        for removed in [None, Some("machine1")] {
+            let failure = with_new_hosts("c", &old, 4, &hosts("d B"), removed).unwrap_err();
+            assert_eq!(failure.message, "machine2 already has the host b");
+        }
+        with_new_hosts("c", &old, 4, &hosts("b"), Some("machine2")).unwrap();
     }
 
     #[test]
