@@ -374,8 +374,11 @@ impl Guard {
 
     /// Returns the 401 error for a caller that presents no usable credentials.
     fn missing_credentials_error(&self, credentials: &Credentials) -> Problem {
-        let title = if self.needs_certificate { "Certificate required" } else { "Token required" };
-        let problem = Problem::unauthorized(title);
+        let problem = if self.needs_certificate {
+            Problem::unauthorized("Certificate required")
+        } else {
+            Problem::unauthorized("Token required")
+        };
         if credentials.certificate.as_ref().is_some_and(|shown| self.names_unlisted_machine(shown))
         {
             return problem
