@@ -18,6 +18,8 @@ fn without_a_quorum_writes_end_as_unknown_or_refused_and_then_go_on_by_themselve
     let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("first").unwrap().status, 200);
     cluster.wait_for_format();
+    // Either learner may serve the stale read below.
+    cluster.wait_for_one_hash(&LEARNERS);
     let runtime = cluster.runtime();
     // Two acceptors freeze, so that what is sent now is under way for sure, and then die.
     for acceptor in ["acceptor2", "acceptor3"] {

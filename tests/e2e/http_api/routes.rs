@@ -586,6 +586,8 @@ fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
 fn without_a_quorum_the_refusal_says_who_is_missing_and_that_nothing_was_applied() {
     let mut cluster = Cluster::ten();
     assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
+    // One learner is enough to confirm a write, but either learner may serve the stale read below.
+    cluster.wait_for_one_hash(&["learner1", "learner2"]);
     cluster.kill9("acceptor1");
     cluster.kill9("acceptor2");
     let port = cluster.node("client1").api_port;
