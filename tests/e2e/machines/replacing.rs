@@ -83,6 +83,7 @@ fn a_removed_machine_is_out_until_it_is_listed_again() {
     site.wait_for(&at(13, "keys put b 2 --timeout-ms 500"), "paxosd: ");
     for line in ["keys get a", "keys put a 2"] {
         let refusal = text(&site.run_after(as_machine3, &at(11, line)));
+        assert!(refusal.contains("token"), "{line}: {refusal}");
         assert!(refusal.contains("a machine that is not a member"), "{line}: {refusal}");
     }
 

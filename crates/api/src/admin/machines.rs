@@ -165,21 +165,18 @@ fn check_caller_is_machine(
     let secured = request.extensions().get::<Secured>();
     let presented = secured.and_then(|secured| secured.certificate.clone());
     let presented = presented.filter(|certificate| certificate.is_of_a_node());
-    let refusal = presented.as_ref().and_then(|certificate| guard.peers.refusal_of(certificate));
-    let allowed = presented.filter(|_| refusal.is_none());
-    if allowed.is_some() || !guard.needs_tls {
-        return Ok(allowed);
+    if !guard.needs_tls {
+        return Ok(presented.filter(|certificate| guard.peers.include(certificate)));
     }
-    let problem = Problem::forbidden("Certificate required");
-    let Some(why) = refusal else {
-        return Err(
-            problem.detail("only machines make this call, with TLS and the certificate of a peer")
-        );
+    let Some(certificate) = presented else {
+        return Err(Problem::forbidden("Certificate required")
+            .detail("only machines make this call, with TLS and the certificate of a peer"));
     };
-    if let Some(certificates) = shared.access.tls().now() {
-        certificates.warn(&format!("refused a machine: {why}"));
+    let Some(why) = guard.peers.refusal_of(&certificate) else { return Ok(Some(certificate)) };
+    if let Some(own_certificates) = shared.access.tls().now() {
+        own_certificates.warn(&format!("refused a machine: {why}"));
     }
-    Err(problem.detail(why))
+    Err(Problem::forbidden("Certificate required").detail(why))
 }
 
 /// Rejects a machine name that is too long, or contains control characters.

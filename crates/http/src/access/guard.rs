@@ -351,7 +351,8 @@ impl Guard {
     fn node_certificate_error(&self, presented: Option<&Certificate>) -> Problem {
         let problem = Problem::forbidden("Certificate required");
         if let Some(why) = presented.and_then(|certificate| self.peers.refusal_of(certificate)) {
-            return problem.detail(why);
+            let hint = "it does not fit tls.peer_common_names or tls.peer_hostnames of this node";
+            return problem.detail(why).hint(hint);
         }
         let (causes, hint) = if self.unlisted == UnlistedPermissions::All {
             ("", "a node's certificate has its name, its host, localhost and 127.0.0.1")

@@ -119,8 +119,8 @@ fn translate_peer_auth_flags(
     } else {
         refuse_unused_tls_flags(flags, "peer-", "listen-peer-urls")?;
     }
-    // Each start warns only of the worst case. `--check` is stricter, because it runs while the
-    // token is still easy to change.
+    // A start warns only about etcd's default token on a port that other hosts can reach. `--check`
+    // warns about every guessable token, because it runs while the token is still easy to change.
     let has_no_secret = if flags.is_on("check") {
         key::is_key_guessable(dir, members, flags)
     } else {
@@ -129,9 +129,9 @@ fn translate_peer_auth_flags(
     if has_no_secret {
         flags.add_warning(
             "the peer port has no CA and no secret token, so anyone who reaches it has all \
-             permissions. A label is easy to guess. Before the first start of paxosd, give all \
-             members one secret from `paxosd token` as --initial-cluster-token. Later, replace the \
-             key in node.key on all members instead",
+             permissions. A token such as `etcd-cluster-1` is easy to guess, and so is no secret. \
+             Before the first start of paxosd, give all members one secret from `paxosd token` as \
+             --initial-cluster-token. Later, replace the key in node.key on all members instead",
         );
     }
     document.set("api", "node_key_file", dir.node_key_file());
