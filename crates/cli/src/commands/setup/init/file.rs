@@ -51,7 +51,8 @@ pub(super) fn with_new_hosts(
     removed: Option<&str>,
 ) -> Result<Config, Failure> {
     let lines = |indent: &str| new_machine_lines(indent, first, NodeIdAllocator::of(old), hosts);
-    with_machine_lines(file, old, lines, removed).map_err(|failure| {
+    let text = text_with_machine_lines(file, old, lines, removed)?;
+    Config::parse(file.to_owned(), text, &Env::new()).map_err(Failure::from).map_err(|failure| {
         // Two machines with different ports may share a host, so only a failure shows a conflict.
         // That failure names a line of the file, although the mistake is in the arguments.
         let has_new_host = |machine: &&MachineConfig| {
@@ -87,7 +88,8 @@ pub(super) fn with_machines_added_by_cluster(
             })
             .collect())
     };
-    with_machine_lines(file, old, lines, removed)
+    let text = text_with_machine_lines(file, old, lines, removed)?;
+    Ok(Config::parse(file.to_owned(), text, &Env::new())?)
 }
 
 /// Returns `old` edited for a restored cluster. Its machines move to `hosts`, in order, and the
@@ -153,14 +155,14 @@ fn line_with_new_value(line: &str, key: &str, value: &str) -> Option<String> {
     Some(format!("{before}{key} {}{}", yaml_quoted(value), after.unwrap_or_default()))
 }
 
-/// Returns `old` with new lines after its last machine, and without the line of the machine
-/// `removed`. `lines` builds the new lines for a given indentation.
-fn with_machine_lines(
+/// Returns the text of `old` with new lines after its last machine, and without the line of the
+/// machine `removed`. `lines` builds the new lines for a given indentation.
+fn text_with_machine_lines(
     file: &str,
     old: &Config,
     lines: impl Fn(&str) -> Result<String, Failure>,
     removed: Option<&str>,
-) -> Result<Config, Failure> {
+) -> Result<String, Failure> {
     let unusual = || {
         Failure::new(Exit::Refused, format!("{file} does not list each machine in one line"))
             .hint("write each like `- {name: machine1, host: 10.0.0.1, number: 1}`")
@@ -180,7 +182,7 @@ fn with_machine_lines(
     if let Some(removed) = removed {
         text.remove(removed);
     }
-    Ok(Config::parse(file.to_owned(), text.concat(), &Env::new())?)
+    Ok(text.concat())
 }
 
 /// Returns a line for each of `hosts`, with machine numbers from `first` on.
@@ -244,11 +246,10 @@ mod tests {
         }
         let text = "machines:\n- name: m\n  host: a\n  number: 1\n".to_owned();
         let old = Config::parse("c".to_owned(), text, &Env::new()).unwrap();
-        assert!(
-            with_new_hosts("c", &old, 2, &hosts("b"), None)
-                .unwrap_err()
-                .message
-                .contains("one line")
-        );
+        // The form of the file is the cause, even if the new host is that of a listed machine.
+        for host in ["b", "a"] {
+            let failure = with_new_hosts("c", &old, 2, &hosts(host), None).unwrap_err();
+            assert!(failure.message.contains("one line"), "{}", failure.message);
+        }
     }
 }
