@@ -8,7 +8,7 @@ use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 
 use super::*;
 use crate::fixture::Authority;
-use crate::tls::{Certificates, ListedNode};
+use crate::tls::{AllowedPeers, Certificates, ListedNode};
 
 const READ: Needs = Needs::OneOf(&[Permission::Read]);
 const WRITE: Needs = Needs::OneOf(&[Permission::Write]);
@@ -330,4 +330,30 @@ fn a_host_alone_makes_a_machine_only_if_the_ca_of_the_callers_does_not_vouch_for
     assert!(!is_node(&nodes, &nodes, "10.0.0.1", &[]));
     assert!(is_node(&callers, &nodes, "a.b.example", &[]));
     assert!(!is_node(&callers, &nodes, "*.b.example", &[]));
+}
+
+#[test]
+fn a_node_whose_names_are_not_allowed_is_told_which_setting_excludes_it() {
+    let nodes = Authority::new();
+    let certificates = nodes.certify_with_caller_ca(&Authority::new());
+    let certificate = nodes.issue_to("peer", &["client9", "localhost", "127.0.0.1"], &[]);
+    let request = request_with_certificate(&certificates, &certificate);
+    let admit = |common_name: &str, hostname: &str| {
+        let peers = AllowedPeers {
+            common_names: vec![common_name.to_owned()],
+            hostnames: vec![hostname.to_owned()],
+        };
+        Guard { needs_tls: true, peers, ..guard() }.admit(Needs::Node, &request)
+    };
+    assert_eq!(admit("peer", "client9").unwrap(), Caller::Node);
+    for (refusal, cause) in [
+        (admit("unrevealed", "client9"), "`peer` is not in --peer-cert-allowed-cn"),
+        (admit("peer", "unrevealed"), "none of the host names in --peer-cert-allowed-hostname"),
+    ] {
+        let problem = refusal.unwrap_err();
+        assert_eq!(problem.status(), 403);
+        let body = String::from_utf8_lossy(&problem.to_json()).into_owned();
+        assert!(body.contains(cause) && body.contains("\"hint\":"), "{body}");
+        assert!(!body.contains("unrevealed"), "{body}");
+    }
 }
