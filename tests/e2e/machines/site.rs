@@ -184,6 +184,15 @@ impl Site {
     }
 }
 
+impl Drop for Site {
+    /// Prints the logs if the test has failed, because they are deleted with the directory.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the logs after the failure:\n{}", self.logs());
+        }
+    }
+}
+
 pub(crate) fn text(output: &Output) -> String {
     String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
 }
