@@ -1,7 +1,7 @@
 //! Compares the result of a takeover with an etcd that starts on copies of the same directories.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use paxosd_core::kv::{Request, Store};
 use rand::RngExt as _;
@@ -27,6 +27,9 @@ const NEVER_CAMPAIGNS: &str = "--election-timeout 50000 --initial-election-tick-
 
 /// The most revisions that a compaction leaves.
 const KEPT_REVISIONS: u64 = 100;
+
+/// The time between two changes of the users and roles.
+const USER_CHANGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What one round has compared.
 struct Comparison {
@@ -114,14 +117,26 @@ fn start_clients(group: &Group, seed: u64) -> Workload {
     workload.spawn(group.client(Some("writer")), Worker::increment);
     workload.spawn(group.client(Some("reader")), Worker::write_without_permission);
     workload.spawn(group.client(Some("root")), compact);
-    workload.spawn(group.client(Some("root")), change_users);
     let mut generator = Generator::of_seed(seed);
     let mut root = group.client(Some("root"));
     // The random requests use the leases 1 to 4.
     for lease in 1..=3 {
         root.ensure("lease/grant", &json!({ "ID": lease, "TTL": 900 }));
     }
-    workload.spawn(root, move |worker| send_random(worker, &mut generator));
+    // One client sends the random requests and changes the users, so that the two never overlap. A
+    // change outdates the login of a request in flight. Whether etcd then permits a revocation or a
+    // nested transaction depends on its patch release, so the takeover refuses such a log.
+    let mut user_changes = 0;
+    let mut last_user_change = Instant::now();
+    workload.spawn(root, move |worker| {
+        if last_user_change.elapsed() < USER_CHANGE_INTERVAL {
+            return send_random(worker, &mut generator);
+        }
+        user_changes += 1;
+        let sent = change_users(worker, user_changes);
+        last_user_change = Instant::now();
+        sent
+    });
     workload
 }
 
@@ -132,19 +147,19 @@ fn compact(worker: &mut Worker) -> Option<()> {
     send(worker, "kv/compaction", &request)
 }
 
-/// Sends one request of a cycle that creates a user and a role, and takes most of that back.
-fn change_users(worker: &mut Worker) -> Option<()> {
-    sleep(Duration::from_millis(100));
-    let name = format!("team{}", worker.turn / 6);
+/// Sends the request number `step` of a cycle that creates a user and a role, and takes most of
+/// that back.
+fn change_users(worker: &mut Worker, step: u64) -> Option<()> {
+    let name = format!("team{}", step / 6);
     let mut permission = prefix_range(&format!("{name}/"));
     permission["permType"] = "WRITE".into();
-    let (path, request) = match worker.turn % 6 {
+    let (path, request) = match step % 6 {
         1 => ("auth/role/add", json!({ "name": name })),
         2 => ("auth/role/grant", json!({ "name": name, "perm": permission })),
         3 => ("auth/user/add", json!({ "name": name, "password": PASSWORD })),
         4 => ("auth/user/grant", json!({ "user": name, "role": name })),
         5 => ("auth/user/changepw", json!({ "name": name, "password": base64(&name) })),
-        _ => ("auth/role/delete", json!({ "role": format!("team{}", worker.turn / 12) })),
+        _ => ("auth/role/delete", json!({ "role": format!("team{}", step / 12) })),
     };
     send(worker, path, &request)
 }
