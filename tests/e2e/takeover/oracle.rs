@@ -147,8 +147,8 @@ fn compact(worker: &mut Worker) -> Option<()> {
     send(worker, "kv/compaction", &request)
 }
 
-/// Sends the request number `step` of a cycle that creates a user and a role, and takes most of
-/// that back.
+/// Sends one of six requests, chosen by `step`. In turn, they add a role, give it a permission, add
+/// a user, grant the role to that user, change the user's password, and delete an earlier role.
 fn change_users(worker: &mut Worker, step: u64) -> Option<()> {
     let name = format!("team{}", step / 6);
     let mut permission = prefix_range(&format!("{name}/"));
