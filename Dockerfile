@@ -136,7 +136,7 @@ CMD ["/usr/local/bin/etcd"]
 FROM ${RUNTIME_IMAGE}
 LABEL org.opencontainers.image.title="paxosd" \
     org.opencontainers.image.description="A Multi-Paxos consensus service: one daemon, four roles, plain HTTP" \
-    org.opencontainers.image.version="0.5.0" \
+    org.opencontainers.image.version="0.6.0" \
     org.opencontainers.image.licenses="MIT"
 ENV PAXOSD_CONFIG=/etc/paxosd/cluster.yaml \
     PAXOSD__DATA_DIR=/var/lib/paxosd

@@ -31,7 +31,7 @@ data_dir: ./data                # (restart)
 
 cluster:
   name: paxos                   # (fixed) nodes refuse messages from a cluster with another name
-  # format_max: 11              # in an upgrade, the old version's format keeps the way back
+  # format_max: 12              # in an upgrade, the old version's format keeps the way back
 
 # The nodes of the cluster:
 #

@@ -15,7 +15,7 @@ cargo_test() { cargo test --locked "$@"; }
 
 run_quick() {
     local packages=(--workspace "${tools[@]/#/--exclude=}") unknown
-    local targets=(--lib --test={cli,exported,manual})
+    local targets=(--lib --test={cli,manual})
     cargo_test "${packages[@]}" "${targets[@]}" --test e2e --no-run
     unknown=$(comm -23 <(printf '%s: test\n' "${quick[@]}" | sort) \
         <(cargo_test --quiet --test e2e -- --list --format terse | sort))

@@ -772,7 +772,7 @@ runs use them as defaults.
 
 Examples:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.5.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.6.0 \
       --overlay production
 
 Needs docker and kubectl, and minikube unless --registry is given.' \
@@ -808,7 +808,7 @@ próximas execuções os usam como padrão.
 
 Exemplos:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.5.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.6.0 \
       --overlay production
 
 Precisa de docker e kubectl, e de minikube se não houver --registry.'

@@ -28,7 +28,7 @@ fi
 
 cd -- "$here"
 if [[ ${1:-} == lint ]]; then
-    others=("$root"/scripts/*.py "$root"/tests/{exported,patroni,python,support}/*.py)
+    others=("$root"/scripts/*.py "$root"/tests/{patroni,python,support}/*.py)
     "$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
     "$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
     exec "$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"

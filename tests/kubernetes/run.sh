@@ -226,7 +226,7 @@ mapfile -t pages < <(cd -- "$root" && pages | grep -vxE 'docs/operate/(helm|cont
     soon '11 of 11 nodes healthy' paxosd_in client1 status
     remove_everything
 
-    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.5.0 --overlay production'
+    shown './deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.6.0 --overlay production'
     all_well
     output=$(kubectl get pods -n paxos -l role=acceptor -o 'jsonpath={.items[*].spec.nodeName}')
     [[ $(tr ' ' '\n' <<<"$output" | sort -u | wc -l) == 3 ]] || fail "acceptors share machines: $output"
@@ -237,8 +237,8 @@ mapfile -t pages < <(cd -- "$root" && pages | grep -vxE 'docs/operate/(helm|cont
     ! output=$($block 2>&1) || fail 'somebody knows a ServiceMonitor'
     [[ $(grep -c 'no matches for kind' <<<"$output") == 2 ]] || fail "$output"
     expect 'deployment.apps/client2 unchanged'
-    docker tag paxos-node:latest paxos-node:0.5.0
-    minikube image load paxos-node:0.5.0
+    docker tag paxos-node:latest paxos-node:0.6.0
+    minikube image load paxos-node:0.6.0
     roll_out_without_the_leader 'for node in $(kubectl get deployments -n paxos -o name); do'
     all_well
 }

@@ -1,6 +1,6 @@
 # Values that switch on every part of the chart, for chart.sh.
 machines: 9
-image: {tag: 0.5.0, pullSecrets: [registry]}
+image: {tag: 0.6.0, pullSecrets: [registry]}
 config:
   # Helm reads this as a float, and must not print it with an exponent.
   keys: {max_bytes: 2147483648}

@@ -14,7 +14,7 @@ mod volumes;
 
 use std::assert_matches;
 
-use paxosd::cli::args::{Cli, Verb};
+use paxosd::cli::args::{CommandLine, Subcommand};
 use rules::{Flavour, complaints};
 use set::Set;
 use testkit::documents::{path, read};
@@ -106,16 +106,21 @@ fn a_drain_leaves_a_majority_of_any_number_of_acceptors() {
 fn backups_are_made_and_restored_by_pods_like_the_nodes() {
     let backup = Set::parse(&read("k8s/more/backup.yaml")).0;
     let job = backup.iter().find(|it| it["kind"] == "CronJob").expect("a CronJob");
-    let Verb::Backup(made) = verb_of(&job["spec"]["jobTemplate"]) else { panic!("no backup") };
+    let Subcommand::Backup(made) = verb_of(&job["spec"]["jobTemplate"]) else {
+        panic!("no backup")
+    };
     let restore = Set::parse(&read("k8s/more/restore.yaml")).0;
-    let Verb::Restore(restored) = verb_of(&restore[1]) else { panic!("no restore") };
+    let Subcommand::Restore(restored) = verb_of(&restore[1]) else { panic!("no restore") };
     assert!(base().0.contains(&restore[0]), "the volume of a learner");
     assert_eq!(made.file, restored.file);
-    assert_matches!(verb_of(&Set::parse(&read("k8s/more/archive.yaml")).0[0]), Verb::Archive(_));
+    assert_matches!(
+        verb_of(&Set::parse(&read("k8s/more/archive.yaml")).0[0]),
+        Subcommand::Archive(_)
+    );
 }
 
 /// What the pod of `job` does.
-fn verb_of(job: &serde_json::Value) -> Verb {
+fn verb_of(job: &serde_json::Value) -> Subcommand {
     let pod = &job["spec"]["template"]["spec"];
     let nodes = Set::parse(&read("k8s/more/acceptor4.yaml")).0;
     let node = nodes.iter().find(|it| it["kind"] == "Deployment").expect("a Deployment");
@@ -128,7 +133,7 @@ fn verb_of(job: &serde_json::Value) -> Verb {
     assert_eq!(pod["volumes"][0], node["volumes"][0], "the configuration");
     let words = own["args"].as_array().expect("arguments").iter();
     let line = std::iter::once("paxosd").chain(words.filter_map(serde_json::Value::as_str));
-    Cli::parse_line(line).expect("the program knows them").verb
+    CommandLine::parse_line(line).expect("the program knows them").subcommand
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use clap::Command;
 use clap::error::ErrorKind;
-use paxosd::cli::args::Cli;
+use paxosd::cli::args::CommandLine;
 use paxosd::config::{Config, Env};
 use testkit::documents::source_folders;
 
@@ -18,7 +18,7 @@ fn every_command_can_be_typed_as_shown() {
     check(100, commands, |_, command| {
         // A usage line has placeholders.
         (!command.contains("[OPTIONS]")).then_some(())?;
-        let error = Cli::definition().try_get_matches_from(words(command)).err()?;
+        let error = CommandLine::definition().try_get_matches_from(words(command)).err()?;
         let is_fine = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
         (!is_fine && words(command).get(1).is_none_or(|it| it != "help"))
             .then(|| error.kind().to_string())
@@ -27,7 +27,7 @@ fn every_command_can_be_typed_as_shown() {
 
 #[test]
 fn every_option_is_one_of_the_command_that_names_it() {
-    let program = Cli::definition();
+    let program = CommandLine::definition();
     // A unit test compares this page with the table of the flags.
     let etcd_flags = fs::read_to_string(root().join("docs/operate/etcd-flags.md")).unwrap();
     check(20, options, |file, option| {
@@ -128,7 +128,7 @@ fn commands(text: &str) -> Vec<String> {
     let lines = text.lines().flat_map(|line| line.split("; ")).map(str::trim);
     let is_command = |line: &&str| {
         let verb = line.strip_prefix("paxosd ").and_then(|rest| rest.split(' ').next());
-        verb.is_some_and(|verb| Cli::definition().find_subcommand(verb).is_some())
+        verb.is_some_and(|verb| CommandLine::definition().find_subcommand(verb).is_some())
     };
     // A text that ends with a slash is the beginning of a command.
     let lines = lines.filter(is_command).filter(|line| !line.ends_with(" /"));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use hyper::StatusCode;
-use paxosd::cli::args::Cli;
+use paxosd::cli::args::CommandLine;
 use serde_yaml::Value;
 use testkit::documents::{assert_same, codes, path, read, rows, source_folders};
 
@@ -88,7 +88,7 @@ fn the_manual_lists_every_alert_with_its_severity() {
 #[test]
 fn the_manual_lists_every_command() {
     const PAGE: &str = "docs/reference/cli.md";
-    let cli = Cli::definition();
+    let cli = CommandLine::definition();
     let in_code = cli.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name);
 
     let page = read(PAGE);
@@ -101,7 +101,7 @@ fn the_manual_lists_every_command() {
 fn the_manual_lists_every_exit_code() {
     const PAGE: &str = "docs/reference/cli.md";
     let number = |text: &str| text.split_whitespace().next()?.parse::<u8>().ok();
-    let help = Cli::definition().get_after_long_help().unwrap().to_string();
+    let help = CommandLine::definition().get_after_long_help().unwrap().to_string();
     let in_code = help.split_once("Exit codes:").unwrap().1.lines().filter_map(number);
 
     let page = read(PAGE);

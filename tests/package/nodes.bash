@@ -159,7 +159,7 @@ on machine1 'mkdir -p config/tls'
 as_shown machine1 'sudo chown -R 65532 config/tls'
 
 archive=$(find dist -name "paxosd-$version-linux-*.tar.gz")
-directory=paxosd-0.5.0-linux-x86_64
+directory=paxosd-0.6.0-linux-x86_64
 if [[ -z $archive ]]; then
     # Only scripts/long.sh builds it. The commands that install it also work with the other program.
     mkdir "$work/$directory"

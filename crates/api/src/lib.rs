@@ -33,7 +33,6 @@ mod admission;
 mod audit;
 mod conditions;
 mod cors;
-#[doc(hidden)]
 pub mod daemon;
 mod etcd;
 mod event_source;
@@ -53,7 +52,6 @@ mod release;
 mod request;
 mod response;
 mod revocation;
-#[doc(hidden)]
 pub mod root_password;
 mod routes;
 mod separate;

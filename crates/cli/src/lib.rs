@@ -26,18 +26,12 @@ mod output;
 mod process;
 mod services;
 
-/// The options of `paxosd completions` and `paxosd man`.
-pub mod manual {
-    pub use crate::args::manual::{CompletionsArgs, ManArgs};
-}
-
 use std::ffi::OsString;
 use std::path::Path;
 
 use paxosd_config::Env;
 
-use self::args::command_line::{self, CommandLine};
-use self::args::tips;
+use self::args::{CommandLine, tips};
 use self::commands::dispatch;
 pub use self::output::exit::Exit;
 
@@ -54,7 +48,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
     if args.get(1).is_some_and(|subcommand| subcommand == "etcd") && args.iter().any(is_help) {
         args.splice(2.., ["--help".into()]);
     }
-    let subcommand = match command_line::parse(&args) {
+    let subcommand = match CommandLine::parse_line(&args) {
         Ok(CommandLine { subcommand }) => subcommand,
         Err(mut error) => {
             if error.use_stderr() {

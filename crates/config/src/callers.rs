@@ -10,18 +10,15 @@ use super::url::Url;
 
 impl Config {
     /// The name of the configuration file that `paxosd etcd` generates from etcd's flags.
-    #[doc(hidden)]
     pub const FROM_FLAGS: &str = "from-flags.yaml";
 
     /// Whether `paxosd etcd` generated this configuration from etcd's flags.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_from_flags(&self) -> bool {
         self.source.file.ends_with(Self::FROM_FLAGS)
     }
 
     /// Whether the callers' port uses TLS, unless `listen_urls` gives a scheme for it.
-    #[doc(hidden)]
     #[must_use]
     pub const fn callers_encrypt(&self) -> bool {
         let Callers { separate, certificate_file, .. } = &self.callers;

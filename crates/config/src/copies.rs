@@ -62,7 +62,6 @@ impl AcceptedCopies {
 impl Config {
     /// Marks this configuration as a copy that a node uses because it has refused its normal file
     /// for the reason `refusal`. The mark ends when the node follows its normal file.
-    #[doc(hidden)]
     #[must_use]
     pub fn replacing_refused_file(mut self, refusal: String) -> Self {
         self.source.refusal_of_normal_file = Some(refusal);
@@ -70,21 +69,18 @@ impl Config {
     }
 
     /// If this configuration is a copy, returns why the node refused its normal file at its start.
-    #[doc(hidden)]
     #[must_use]
     pub fn refusal_of_normal_file(&self) -> Option<&str> {
         self.source.refusal_of_normal_file.as_deref()
     }
 
     /// Returns whether this configuration is a copy that replaces a refused file.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_accepted_copy(&self) -> bool {
         self.source.refusal_of_normal_file.is_some()
     }
 
     /// The path of the file, as error messages show it.
-    #[doc(hidden)]
     #[must_use]
     pub fn file_name(&self) -> &str {
         &self.source.file
@@ -92,7 +88,6 @@ impl Config {
 
     /// Returns how this file changes what is fixed in the accepted `copy`. The last objection also
     /// says what to do if the copy is wrong, and not this file.
-    #[doc(hidden)]
     #[must_use]
     pub fn verdict_of_copy(&self, copy: &Self) -> Verdict {
         let mut verdict = self.verdict(&KnownCluster::formed_with(copy));

@@ -9,7 +9,6 @@ impl Config {
     /// Guesses the name of node `id`, such as `acceptor2` for id 6, when the configuration does not
     /// list its machine. Returns `None` unless the configuration lists machines, and all their
     /// nodes follow that naming scheme.
-    #[doc(hidden)]
     #[must_use]
     pub fn default_node_name(&self, id: NodeId) -> Option<String> {
         let all_have_default_names =

@@ -10,7 +10,6 @@ use super::schema::Config;
 
 impl Config {
     /// Returns the file name of the join marker for the machine or learner `name`.
-    #[doc(hidden)]
     #[must_use]
     pub fn join_marker_name(name: &str) -> String {
         format!("{name}.joins")
@@ -18,7 +17,6 @@ impl Config {
 
     /// Returns the path of the join marker for `node` or its machine, if it exists. That file tells
     /// the machine to join a cluster instead of forming one. Blocks on the file system.
-    #[doc(hidden)]
     #[must_use]
     pub fn join_marker(&self, node: &str) -> Option<PathBuf> {
         let name = self.machine_of(node).map_or(node, |machine| &machine.name);

@@ -58,7 +58,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 pub use change::Followed;
-#[doc(hidden)]
 pub use copies::AcceptedCopies;
 pub use environment::{Env, environment, variable};
 pub use error::{ConfigError, ConfigErrors, Location};
@@ -68,7 +67,6 @@ pub use origin::Origin;
 use paxosd_core::types::xxh3::xxh3_64;
 use paxosd_core::types::{AcceptorId, NodeId, Quorum, Role};
 pub use ports::NodeEndpoint;
-#[doc(hidden)]
 pub use rules::dns_label_error;
 pub use schema::{
     Acceptor, Api, Backup, Callers, Client, Cluster, Config, Election, Etcd, Events, Gossip,
@@ -78,16 +76,11 @@ pub use schema::{
 use serde_yaml::Value;
 use source::SourceText;
 pub use text::{Encoding, NotText};
-#[doc(hidden)]
 pub use units::Unit;
-#[doc(hidden)]
 pub use url::Url;
-#[doc(hidden)]
 pub use verdict::{Contradiction, KnownCluster, KnownName, NodeIdentity, Objection, Verdict};
 
 // Aliases that keep the names from earlier releases working for renamed items.
-#[doc(hidden)]
-pub use self::NodeEndpoint as Entrance;
 
 /// The monitor ports of a development cluster start after this number, in the order of ids.
 const DEV_MONITOR_PORT_BASE: u16 = 8000;
@@ -95,7 +88,6 @@ const DEV_MONITOR_PORT_BASE: u16 = 8000;
 impl Config {
     /// Returns the ids and roles of the nodes in the configuration file, in the form that the
     /// replicated log records.
-    #[doc(hidden)]
     #[must_use]
     pub fn listing(&self) -> paxosd_core::types::Listing {
         self.nodes.iter().map(|node| (node.id, node.role)).collect()
@@ -337,7 +329,3 @@ fn find_invisible_mistake(text: &str, error_line: Option<usize>) -> Option<(usiz
 
 #[cfg(test)]
 mod tests;
-
-/// The former name of [`Location`].
-#[deprecated = "use `Location`"]
-pub type Place = Location;

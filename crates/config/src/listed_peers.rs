@@ -13,14 +13,12 @@ const LISTED_PEER_PREFIX: &str = "# paxosd reads this line. Listed, but not adde
 
 impl Config {
     /// Returns the comment, with its line end, that names the listed peer at `address`.
-    #[doc(hidden)]
     #[must_use]
     pub fn listed_peer_comment(address: &PeerAddress, is_https: bool) -> String {
         format!("{LISTED_PEER_PREFIX}{}\n", Url::at(address, is_https))
     }
 
     /// Returns the addresses in the file's comments from [`Config::listed_peer_comment`].
-    #[doc(hidden)]
     #[must_use]
     pub fn listed_peers(&self) -> Vec<PeerAddress> {
         let urls = self.text().lines().filter_map(|line| line.strip_prefix(LISTED_PEER_PREFIX));

@@ -120,7 +120,6 @@ impl MachineConfig {
     }
 
     /// Returns the node ids derived from a machine `number` N: 4N-3 to 4N.
-    #[doc(hidden)]
     #[must_use]
     pub fn ids_of(number: u64) -> [u64; 4] {
         [3, 2, 1, 0].map(|offset| 4 * number - offset)

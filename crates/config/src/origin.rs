@@ -33,14 +33,13 @@ impl Origin {
         self
     }
 
-    #[doc(hidden)]
+    /// Returns the path of the configuration file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns the directory of the Kubernetes controller, if the environment names one.
-    #[doc(hidden)]
     #[must_use]
     pub fn accepted_copies(&self) -> Option<AcceptedCopies> {
         AcceptedCopies::from_env(&self.env)

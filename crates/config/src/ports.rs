@@ -229,7 +229,6 @@ impl Config {
 
     /// Returns the URLs at which callers reach `machine`: its `client_urls`, or else one URL
     /// derived from its host and ports.
-    #[doc(hidden)]
     pub fn client_urls(&self, machine: &MachineConfig) -> Vec<Url> {
         if !machine.client_urls.is_empty() {
             return Url::all_in(&machine.client_urls).collect();

@@ -173,7 +173,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version that this node lets the cluster activate. A value below the
         /// default keeps a downgrade to an older version of paxosd possible.
-        format_max: u64 = 11, [1..=11], now;
+        format_max: u64 = 12, [1..=12], now;
     }
 }
 
@@ -190,7 +190,6 @@ section! {
 
 section! {
     /// Which proposer leads.
-    #[non_exhaustive]
     Leader {
         /// Whether a leader that stays slow or far away hands over to a clearly faster proposer.
         automatic_handover: bool = true, [flag], now;
@@ -461,7 +460,6 @@ section! {
 
 section! {
     /// Which calls a node logs because they are slow.
-    #[non_exhaustive]
     SlowCalls {
         /// A call that takes longer than this many milliseconds is logged. 0 logs none.
         threshold_ms: u64 = 300, [0..=3_600_000], now;
@@ -470,7 +468,6 @@ section! {
 
 section! {
     /// The archive that `paxosd archive run` writes.
-    #[non_exhaustive]
     Backup {
         /// `paxosd why` and an alert warn if the continuous backup (the archive) lags behind the
         /// cluster by more than this many seconds. 0 disables the warning.
@@ -480,7 +477,6 @@ section! {
 
 section! {
     /// How large the transactions of this node's callers may be.
-    #[non_exhaustive]
     Txn {
         /// Maximum number of conditions, and of operations in each branch.
         operations: u64 = 128, [1..=16_384], now;
@@ -491,7 +487,6 @@ section! {
 
 section! {
     /// Settings for compatibility with etcd's clients and tools.
-    #[non_exhaustive]
     Etcd {
         /// Maximum size of a write through etcd's API, in bytes.
         write_bytes: usize = 1_572_864, [1..=33_554_432], now;
@@ -514,7 +509,6 @@ section! {
 section! {
     /// Separate addresses and TLS settings for the port at which a machine serves callers, as in
     /// etcd.
-    #[non_exhaustive]
     Callers {
         /// Whether the peer port serves only nodes, and the other ports serve only callers and
         /// monitoring. The `tls` section then covers only the peer port.

@@ -11,7 +11,6 @@ const COMMAND_OVERHEAD_BYTES: usize = 8 << 10;
 
 impl Config {
     /// How large the transactions of this node's callers may be.
-    #[doc(hidden)]
     #[must_use]
     pub const fn txn_limits(&self) -> TxnLimits {
         TxnLimits::new(self.txn.operations, self.txn.answer_bytes)

@@ -37,7 +37,6 @@ impl SourceText {
 
 impl Config {
     /// Builds an error with the location of the setting `key`, such as `keys.max_bytes`.
-    #[doc(hidden)]
     #[must_use]
     pub fn error_at_setting(&self, key: &str, message: &str) -> ConfigError {
         let path = key.split('.').fold(KeyPath::default(), |path, key| path.key(key));
@@ -45,7 +44,6 @@ impl Config {
     }
 
     /// Builds an error with the location of the node `name`, or of the list if it lacks that node.
-    #[doc(hidden)]
     #[must_use]
     pub fn error_at_node(&self, name: &str, message: &str) -> ConfigError {
         let position = self.nodes.iter().position(|node| node.name == name);

@@ -15,17 +15,14 @@ use super::{Config, ConfigError, MachineConfig, Url, rules};
 impl Config {
     /// The name of the file in which `paxosd etcd` stores its local copy of the cluster's table of
     /// machines.
-    #[doc(hidden)]
     pub const MEMBER_TABLE_OF_FLAGS: &str = "member.roster";
 
     /// The prefix of a YAML comment in the configuration file. The comment gives the number of an
     /// old machine that the newest entries of `machines:` replace. It is a comment instead of a
     /// setting because older binaries would reject a new key.
-    #[doc(hidden)]
     pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
 
     /// Returns the machine numbers in the file's `REPLACED` comments.
-    #[doc(hidden)]
     #[must_use]
     pub fn replaced_machines(&self) -> Vec<u64> {
         let comments =
@@ -35,7 +32,6 @@ impl Config {
 
     /// Returns the path of the file in which the machine `name` stores its local copy of the
     /// cluster's table of machines.
-    #[doc(hidden)]
     #[must_use]
     pub fn member_table_file(&self, name: &str) -> PathBuf {
         if self.is_from_flags() {
@@ -47,7 +43,6 @@ impl Config {
     /// Converts the configured machines to entries for the table of machines that the replicated
     /// log stores. Returns `None` if no machines are configured, or if any machine has per-node
     /// ports.
-    #[doc(hidden)]
     pub fn lines(&self) -> Option<Vec<Machine>> {
         let lines: Option<Vec<_>> = self.machines.iter().map(MachineConfig::line).collect();
         lines.filter(|it| !it.is_empty())
@@ -56,7 +51,6 @@ impl Config {
     /// Returns this configuration with its machines replaced by `lines`, which are entries of the
     /// cluster's table of machines. Each machine keeps its URLs from the configuration file,
     /// because the table does not store them.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
         self.with_machines_replaced(lines).0
@@ -64,7 +58,6 @@ impl Config {
 
     /// Returns the first error message that this configuration would have with the machines
     /// `lines`, or `None` if it would be valid.
-    #[doc(hidden)]
     #[must_use]
     pub fn error_with_machines(&self, lines: &[Machine]) -> Option<String> {
         let (config, errors) = self.with_machines_replaced(lines);
@@ -74,7 +67,6 @@ impl Config {
     /// Like [`Config::digest`], but leaves `machines:` out of the digest. Use this if the
     /// replicated log records the machines. The `machines:` lists in the configuration files may
     /// then be outdated, so a difference between them is not a mistake.
-    #[doc(hidden)]
     #[must_use]
     pub fn settings_digest(&self) -> u64 {
         if self.callers.separate {
@@ -86,7 +78,6 @@ impl Config {
     }
 
     /// Returns the URL of the peer port at `address`, with this configuration's scheme.
-    #[doc(hidden)]
     #[must_use]
     pub fn peer_url(&self, address: &PeerAddress) -> Url {
         Url::at(address, self.scheme() == "https")
@@ -112,7 +103,6 @@ impl Config {
 
 impl MachineConfig {
     /// Returns the four derived node ids of each machine number from 1 to `NUMBER_MAX`.
-    #[doc(hidden)]
     #[must_use]
     pub fn id_groups() -> Vec<[NodeId; 4]> {
         (1..=Self::NUMBER_MAX).filter_map(|number| to_node_ids(Self::ids_of(number))).collect()
@@ -120,7 +110,6 @@ impl MachineConfig {
 
     /// Returns the `ids` setting that a configuration file needs for the machine `line`, or `None`
     /// if the ids can be derived from the machine's number.
-    #[doc(hidden)]
     #[must_use]
     pub fn ids_for(line: &Machine) -> Option<[u64; 4]> {
         Some(line.nodes.map(|id| id.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
@@ -128,7 +117,6 @@ impl MachineConfig {
 
     /// Converts this machine to an entry for the table of machines that the replicated log stores.
     /// Returns `None` if the machine has per-node ports.
-    #[doc(hidden)]
     #[must_use]
     pub fn line(&self) -> Option<Machine> {
         let port = self.open_peer_port().filter(|_| !self.has_node_ports())?;

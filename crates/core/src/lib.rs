@@ -20,15 +20,11 @@
 pub mod backup;
 pub mod gossip;
 pub mod kv;
-#[doc(hidden)]
 pub mod name_index;
 pub mod paxos;
 pub mod reads;
-#[doc(hidden)]
 pub mod resume;
-#[doc(hidden)]
 pub mod rollout;
-#[doc(hidden)]
 pub mod takeover;
 pub mod types;
 pub mod watch;

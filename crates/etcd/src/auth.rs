@@ -2,7 +2,7 @@
 //! have the same fields, they share one type here.
 
 #![allow(non_snake_case, reason = "some of etcd's names are written so")]
-#![allow(unreachable_pub, reason = "the macros also make the exported messages")]
+#![allow(unreachable_pub, reason = "the macros also make public messages")]
 
 use std::fmt;
 
@@ -57,7 +57,6 @@ enumerations! {
 impl Permission {
     /// Converts to a permission of the store's user table. `None` if the permission type is
     /// unknown.
-    #[doc(hidden)]
     pub fn for_table(self) -> Option<users::Permission> {
         let (may_read, may_write) = match self.permType {
             PermissionType::Read => (true, false),

@@ -22,7 +22,6 @@ macro_rules! calls {
             }
 
             /// Returns the call's gRPC path.
-            #[doc(hidden)]
             pub const fn grpc_path(self) -> &'static str {
                 match self {
                     $(Self::$call => [$($other,)* $path][0],)*

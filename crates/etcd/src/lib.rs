@@ -18,7 +18,6 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-#[doc(hidden)]
 pub mod auth;
 pub mod bolt;
 mod calls;
@@ -32,17 +31,13 @@ mod requests;
 mod responses;
 mod schema;
 mod snapshot;
-#[doc(hidden)]
 pub mod stopped;
-#[doc(hidden)]
 pub mod wal;
 mod weight;
 
-#[doc(hidden)]
 pub use self::bolt::is_database;
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
-#[doc(hidden)]
 pub use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;

@@ -110,16 +110,12 @@ messages! {
 
     MemberListRequest { 1 linearizable: bool }
     MemberListResponse { 1 header: Option<ResponseHeader>, 2 members: Vec<MemberInfo> }
-    #[non_exhaustive]
     MemberAddRequest { 1 peerURLs: Vec<String>, 2 isLearner: bool }
-    #[non_exhaustive]
     MemberAddResponse {
         1 header: Option<ResponseHeader>, 2 member: Option<MemberInfo>, 3 members: Vec<MemberInfo>,
     }
     /// Removes or promotes a member. The response has the fields of [`MemberListResponse`].
-    #[non_exhaustive]
     MemberIdRequest { 1 ID: u64 }
-    #[non_exhaustive]
     MemberUpdateRequest { 1 ID: u64, 2 peerURLs: Vec<String> }
     /// Called `Member` by etcd.
     MemberInfo {
@@ -133,9 +129,7 @@ messages! {
         5 raftIndex: u64, 6 raftTerm: u64, 7 raftAppliedIndex: u64, 8 errors: Vec<String>,
         9 dbSizeInUse: i64, 10 isLearner: bool, 11 storageVersion: String, 12 dbSizeQuota: i64,
     }
-    #[non_exhaustive]
     MoveLeaderRequest { 1 targetID: u64 }
-    #[non_exhaustive]
     MoveLeaderResponse { 1 header: Option<ResponseHeader> }
     AlarmRequest { 1 action: AlarmAction, 2 memberID: u64, 3 alarm: AlarmType }
     AlarmResponse { 1 header: Option<ResponseHeader>, 2 alarms: Vec<AlarmMember> }

@@ -28,7 +28,6 @@ impl Member {
     }
 
     /// Like [`Member::header`], but with the given `raft_term`.
-    #[doc(hidden)]
     #[must_use]
     pub fn header_in(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
         let Self { cluster_id, member_id } = self;
@@ -127,7 +126,6 @@ impl From<&Entry> for KeyValue {
 impl KeyValue {
     /// Returns the key's revisions, version and lease. A negative revision or version becomes 0,
     /// which no stored key has.
-    #[doc(hidden)]
     pub fn head(&self) -> Head {
         let number = |number: i64| u64::try_from(number).unwrap_or(0);
         Head {
@@ -189,7 +187,6 @@ pub fn fragments(response: WatchResponse, is_wanted: bool) -> Vec<WatchResponse>
 impl MemberAddResponse {
     /// Builds the response for the new member `id`. `list` must already contain that member.
     #[must_use]
-    #[doc(hidden)]
     pub fn new(list: MemberListResponse, id: u64) -> Self {
         let MemberListResponse { header, members } = list;
         let member = members.iter().find(|member| member.ID == id).cloned();

@@ -6,6 +6,7 @@ macro_rules! messages {
     ($($(#[$about:meta])* $name:ident { $($tag:literal $field:ident: $type:ty),* $(,)? })*) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, PartialEq, Default)]
+        #[allow(missing_docs, reason = "etcd documents its messages")]
         pub struct $name {
             $(pub $field: $type,)*
         }
@@ -102,6 +103,7 @@ macro_rules! enumerations {
     })*) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+        #[allow(missing_docs, reason = "etcd documents its messages")]
         pub enum $name {
             #[default]
             $first,

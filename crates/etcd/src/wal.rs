@@ -16,7 +16,9 @@ use crate::stopped::records::{RecordKind, Records};
 pub struct RestoredMember {
     /// The member id that etcd has assigned.
     id: u64,
+    /// The name of the member.
     pub name: String,
+    /// The URLs at which the other members reach it.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
     /// Whether this is the member that the log belongs to.
@@ -25,9 +27,8 @@ pub struct RestoredMember {
 }
 
 /// Returns the members in `log`. `None` unless the log is exactly as a restore leaves it.
-#[expect(clippy::needless_pass_by_value, reason = "callers of released versions pass the bytes")]
-pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
-    let records = records_in(&log)?;
+pub fn restored_members(log: &Bytes) -> Option<Vec<RestoredMember>> {
+    let records = records_in(log)?;
     let [
         (RecordKind::Metadata, metadata),
         (RecordKind::Snapshot, _),

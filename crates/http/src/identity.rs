@@ -22,9 +22,9 @@ use std::time::{Duration, Instant};
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
+use parking_lot::{Mutex, RwLock};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::EpochDigest;
-use paxosd_core::types::locks::{Mutex, RwLock};
 
 use super::body::Body;
 use super::link::{self, DuplicateDetector};
@@ -111,7 +111,6 @@ impl OtherCluster {
 
     /// Returns the other cluster name with which a majority of `total` nodes has responded, if
     /// there is one. `responses` are those of the nodes that belong to other clusters.
-    #[doc(hidden)]
     pub fn name_of_majority<'r>(
         responses: impl Iterator<Item = &'r Self>,
         total: usize,
@@ -168,7 +167,6 @@ impl ClusterId {
     }
 
     /// Returns the digest of the cluster's first epoch, if it is known.
-    #[doc(hidden)]
     #[must_use]
     pub fn founded(&self) -> Option<EpochDigest> {
         self.epoch.read().as_ref().map(|(digest, _)| *digest)
@@ -177,7 +175,6 @@ impl ClusterId {
     /// Returns a copy of this identity for a port that other nodes do not call. If another cluster
     /// with the same name calls that port, only the copy records the call, so
     /// `was_called_by_same_name_cluster` of the original is not affected.
-    #[doc(hidden)]
     #[must_use]
     pub fn ignoring_same_name_clusters(self) -> Self {
         Self { same_name_cluster_called_at: Arc::default(), ..self }
@@ -189,7 +186,6 @@ impl ClusterId {
     ///
     /// Without TLS, anyone who can reach the node can make this `true`. So use the result only for
     /// the node's health status.
-    #[doc(hidden)]
     pub fn was_called_by_same_name_cluster(&self, time: Duration) -> bool {
         let called_at = self.same_name_cluster_called_at.lock();
         called_at.is_some_and(|at| at.elapsed() < time)

@@ -30,7 +30,6 @@ mod poll_on_wake;
 mod pretty;
 pub mod problem;
 pub mod query;
-#[doc(hidden)]
 pub mod resolver;
 pub mod routes;
 pub mod server;
@@ -42,9 +41,7 @@ pub mod tls;
 pub use access::{Bearer, Caller, Guard, Needs, Permission};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
-#[doc(hidden)]
 pub use boxed::boxed;
-#[doc(hidden)]
 pub use client::SharedPool;
 pub use client::{ClientError, ClientLimits, HttpClient, Reply};
 pub use http2::MayWait;
@@ -53,10 +50,7 @@ pub use listen::{BindError, bind, bind_all};
 pub use poll_on_wake::PollOnWake;
 pub use problem::{Problem, QuorumState};
 pub use query::Query;
-#[expect(deprecated, reason = "the former name stays")]
-pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
-#[doc(hidden)]
 pub use server::{
     Claim, ConnectionSlots, Listener, QuotaOwner, RESERVED_CONNECTIONS, called_from, serve_fairly,
 };
@@ -69,5 +63,3 @@ pub use tls::{Certificates, Tls, TlsMode};
 mod fixture;
 
 // Aliases that keep the names of earlier releases working after a rename.
-#[doc(hidden)]
-pub use self::Permission as Right;

@@ -43,14 +43,12 @@ impl<'a> Query<'a> {
     }
 
     /// Returns the percent-decoded value of `name`.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes(self, name: &str) -> Option<Bytes> {
         Some(percent_decode_str(self.get(name)?).collect())
     }
 
     /// Iterates over all names and values, still percent-encoded. Skips empty names.
-    #[doc(hidden)]
     pub fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(|(name, _)| !name.is_empty())
@@ -61,7 +59,6 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// 400 if the URL becomes too long.
-    #[doc(hidden)]
     pub fn make_canonical(uri: &mut Uri) -> Result<(), Problem> {
         let query = Query::of(uri);
         if !query.0.contains(['+', '%']) {

@@ -13,11 +13,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_ok;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -132,7 +131,6 @@ impl Resolver {
     ///
     /// In that case the name is also looked up again in the background. A process whose connections
     /// stay open makes no other lookups, and would report the error long after the DNS is repaired.
-    #[doc(hidden)]
     pub fn failure(&self, host: &str) -> Option<String> {
         let name = self.names().get(host)?.subscribe();
         let error = name.borrow().error_behind_fallback()?;

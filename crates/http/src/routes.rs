@@ -144,10 +144,6 @@ impl Missed {
     }
 }
 
-/// The former name of [`RouteMatch`].
-#[deprecated = "use `RouteMatch`"]
-pub type Found<'router, 'path, T> = RouteMatch<'router, 'path, T>;
-
 #[cfg(test)]
 mod tests {
     use std::assert_matches;

@@ -111,7 +111,6 @@ pub fn unbuffered(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// Returns whether a response with these `headers` is a stream of events.
-#[doc(hidden)]
 #[must_use]
 pub fn is_stream(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|media_type| media_type == MEDIA_TYPE)
@@ -119,7 +118,6 @@ pub fn is_stream(headers: &HeaderMap) -> bool {
 
 /// Returns whether the `Accept` header of a request prefers a stream of events to JSON (RFC 9110,
 /// section 12.5.1). The header must name the stream. If it names both alike, JSON is chosen.
-#[doc(hidden)]
 #[must_use]
 pub fn is_preferred(headers: &HeaderMap) -> bool {
     let Some(stream) = weight_of(headers, MEDIA_TYPE).filter(|weight| *weight > 0.0) else {
@@ -178,7 +176,6 @@ impl Reader {
 
     /// Like [`Reader::read`], but without a limit on the length of an event. A watch event can be
     /// very long, because it covers a whole revision, and one revision can delete all keys.
-    #[doc(hidden)]
     pub fn read_unlimited(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_with_limit(bytes, usize::MAX).expect("no event is larger than all memory")
     }

@@ -30,7 +30,6 @@ impl Break {
     }
 }
 
-#[doc(hidden)]
 impl Shared {
     /// Returns whether this node has been unable to reach a leader for at least `length`.
     #[must_use]

@@ -137,7 +137,6 @@ pub fn rfc3339(unix_ms: u64) -> String {
 }
 
 /// Parses a time in the format of RFC 3339 into milliseconds since 1970. An earlier time gives 0.
-#[doc(hidden)]
 #[must_use]
 pub fn parse_rfc3339(text: &str) -> Option<u64> {
     let unix_ms = DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis();

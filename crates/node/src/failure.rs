@@ -6,10 +6,9 @@ use tracing::debug;
 /// Reports a failure that must make the process exit. Only the first failure is reported.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    #[doc(hidden)]
+    /// The channel to the task that stops the process.
     pub to: mpsc::Sender<anyhow::Error>,
     /// The name of the node, if the process runs several.
-    #[doc(hidden)]
     pub node: Option<String>,
 }
 
@@ -23,7 +22,6 @@ impl Failure {
     }
 
     /// Adds the name of the node to `error`.
-    #[doc(hidden)]
     #[must_use]
     pub fn named(&self, error: anyhow::Error) -> anyhow::Error {
         match &self.node {

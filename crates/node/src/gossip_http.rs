@@ -6,11 +6,11 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use paxosd_core::gossip::abbreviation::{
     Abbreviator, ExpansionError, expand_reply, is_abbreviated,
 };
 use paxosd_core::gossip::{GossipMessage, GossipReply};
-use paxosd_core::types::locks::Mutex;
 use paxosd_http::body::{self, Body};
 use paxosd_http::{Address, ClientError, Reply, SharedPool};
 

@@ -40,7 +40,6 @@ impl Joining {
 
 impl Shared {
     /// Returns whether this process has joined its cluster since it started.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_joined(&self) -> bool {
         // A client also learns the epoch from the leader's heartbeats.

@@ -7,19 +7,14 @@
 //! holds the state that all parts of a node use. [`client`] contains the calls that the API may
 //! make; this crate knows nothing about HTTP routes.
 
-#[doc(hidden)]
 pub mod accepted_copy;
 pub mod acceptor;
 pub mod access;
-#[doc(hidden)]
 pub mod activity;
-#[doc(hidden)]
 pub mod advertised;
 mod archive_reports;
-#[doc(hidden)]
 pub mod audit;
 mod breaks;
-#[doc(hidden)]
 pub mod capacity;
 pub mod client;
 pub mod clock;
@@ -29,24 +24,17 @@ mod duplicates;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;
-#[doc(hidden)]
 pub mod gossip_http;
 mod huge_pages;
 pub mod inbox;
 mod joining;
 mod known;
-#[doc(hidden)]
 pub mod last_good;
 pub mod learner;
-#[doc(hidden)]
 pub mod life;
-#[doc(hidden)]
 pub mod limits;
-#[doc(hidden)]
 pub mod lone_machine;
-#[doc(hidden)]
 pub mod machines;
-#[doc(hidden)]
 pub mod member_table;
 pub mod metrics;
 mod names;
@@ -55,17 +43,13 @@ mod own_host;
 pub mod peers;
 mod polled;
 pub mod proposer;
-#[doc(hidden)]
 pub mod readiness;
 pub mod reload;
-#[doc(hidden)]
 pub mod restore_notes;
 pub mod ring;
 mod roles;
 pub mod shared;
-#[doc(hidden)]
 pub mod slowness;
-#[doc(hidden)]
 pub mod start;
 pub mod tasks;
 pub mod telemetry;
@@ -75,22 +59,15 @@ mod wakeups;
 use tokio::sync::oneshot;
 use tracing::debug;
 
-#[doc(hidden)]
 pub use self::breaks::Break;
-#[doc(hidden)]
 pub use self::disk::Disk;
 pub use self::failure::Failure;
-#[doc(hidden)]
 pub use self::huge_pages::HugePages;
-#[doc(hidden)]
 pub use self::joining::StartOver;
-#[doc(hidden)]
 pub use self::own_host::{own_alias, own_host};
 pub use self::roles::Roles;
-#[doc(hidden)]
 pub use self::roles::proposer_status;
 pub use self::shared::Shared;
-#[doc(hidden)]
 pub use self::views::{Settings, Streams};
 
 /// An acceptor trims its journal once the learners have stored this many slots beyond its last

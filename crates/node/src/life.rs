@@ -43,6 +43,7 @@ impl SharedLife {
         Self { life: watch::Sender::new(life), running_member_calls: Arc::default() }
     }
 
+    /// Returns the present state.
     #[must_use]
     pub fn get(&self) -> watch::Ref<'_, Life> {
         self.life.borrow()

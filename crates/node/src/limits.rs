@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_http::ConnectionSlots;
 use paxosd_http::budget::Budgets;
 use paxosd_survey::limits::{Limited, Used};

@@ -77,14 +77,12 @@ fn record_file_edits(member_table: &mut LocalMemberTable, file: &Config) {
 
 impl Shared {
     /// Returns a copy of the local member table, or `None` if the cluster has no table of machines.
-    #[doc(hidden)]
     pub fn member_table(&self) -> Option<LocalMemberTable> {
         self.member_table.borrow().clone()
     }
 
     /// Updates the local member table from `epoch`, if that epoch is newer. The caller must know
     /// that this cluster has really entered `epoch`.
-    #[doc(hidden)]
     pub fn take_table(&self, epoch: &Epoch) {
         let config = self.config();
         let first = || {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use paxosd_config::Config;
 use paxosd_core::types::NodeId;
-use paxosd_core::types::locks::Mutex;
 use paxosd_http::access::is_name;
 
 use super::peers::Directory;

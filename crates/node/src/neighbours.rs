@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, RwLock};
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
 };
-use paxosd_core::types::locks::{Mutex, RwLock};
 use paxosd_core::types::{LearnerId, NodeId};
 use paxosd_http::ClusterId;
 use paxosd_http::link::{LinkEvent, Trunks};
@@ -57,14 +57,12 @@ pub struct Neighbours {
     /// The connections to other processes. The links of all nodes of this process share them.
     pub(super) trunks: Arc<Trunks>,
     /// The gossip connections, which all nodes of this process share.
-    #[doc(hidden)]
     pub gossip_http: GossipHttp,
     /// The configuration file's text, read once for all nodes of the process.
     pub(super) config_file_text: Polled<FileText>,
     /// The process's memory limit, read once for all nodes of the process.
     pub(super) memory_limit_bytes: Polled<u64>,
     /// The recent stalls and packet loss of this process.
-    #[doc(hidden)]
     pub slowness: Slowness,
 }
 

@@ -32,7 +32,6 @@ use super::{Shared, StartOver, access, controller_report, gossip, last_good, mem
 
 /// What a node needs to reload its configuration file.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Reloads {
     /// Where the configuration came from.
     pub origin: Origin,
@@ -88,7 +87,6 @@ enum Change {
 }
 
 /// Starts the task that watches the configuration file and serves the last valid configuration.
-#[doc(hidden)]
 pub fn start(shared: &Arc<Shared>, gossip: &GossipHandle, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let running = shared.config();

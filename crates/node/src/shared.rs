@@ -1,16 +1,16 @@
 //! What all parts of a node share: settings, clock, metrics, peers and the current leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{Outbound, ToGateway, ToProposer};
 use paxosd_core::paxos::terms::KnownTerms;
-use paxosd_core::types::locks::Mutex;
-use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
+use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, NodeId};
 use paxosd_http::link::Links;
 use paxosd_http::{Address, ClusterId, HttpClient};
 use rand_chacha::ChaCha20Rng;
@@ -68,7 +68,6 @@ pub struct Shared {
     /// The metrics.
     pub metrics: Metrics,
     /// What this node's callers do, for `paxosd top`.
-    #[doc(hidden)]
     pub activity: Activity,
     /// The other nodes.
     pub peers: Peers,
@@ -85,32 +84,25 @@ pub struct Shared {
     /// Reports a failure that makes the process exit.
     pub failed: Failure,
     /// The health of an acceptor's or learner's files.
-    #[doc(hidden)]
     pub disk: Disk,
     /// The node's ports, with their connection usage.
-    #[doc(hidden)]
     pub ports: Ports,
     /// The path of the marker file that makes a learner wait to join an existing cluster. Without
     /// that file, the learner could help to form a new, empty cluster.
-    #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
     /// The newest values that were written through this node's gateway, for `/get-responses`.
     pub(crate) responses: Mutex<gateway::Responses>,
     /// What a learner knows about earlier restores on its machine.
-    #[doc(hidden)]
     pub restore_notes: OnceLock<crate::restore_notes::RestoreNotes>,
     /// The members that the configuration file lists. Only set if this node has rejected that file
     /// because the file no longer lists this node.
     pub(super) rejected_listing_without_me: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// Why this node has rejected the configuration file, or `None` if it has accepted the file.
-    #[doc(hidden)]
     pub config_refusal: watch::Sender<Option<String>>,
     /// The digest of the last configuration file that this node has accepted. That differs from the
     /// running configuration while all changes of the file wait for a restart.
-    #[doc(hidden)]
     pub accepted_file: AtomicU64,
     /// The report of the Kubernetes controller, if this node has one.
-    #[doc(hidden)]
     pub controller_report: watch::Sender<Option<paxosd_survey::ControllerReport>>,
     /// The name of another cluster, if most acceptors of the configuration respond with that name.
     /// Only kept up to date until this node has joined.
@@ -120,7 +112,6 @@ pub struct Shared {
     /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
-    #[doc(hidden)]
     pub life: SharedLife,
     /// The last known names of nodes, including nodes that the configuration does not list.
     pub(super) names: KnownNames,
@@ -132,10 +123,8 @@ pub struct Shared {
     pub(super) cut_off: watch::Sender<Break>,
     /// The newest terms that the learners have announced to this client node, each with its first
     /// revision. etcd's API reports them in place of Raft terms.
-    #[doc(hidden)]
     pub terms: watch::Sender<KnownTerms>,
     /// The newest epoch that this node has been in. The node's status report lists its members.
-    #[doc(hidden)]
     pub epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
     pub(super) rng: Mutex<ChaCha20Rng>,
@@ -143,7 +132,6 @@ pub struct Shared {
 
 /// A leader's ballot, and when this node last heard from that leader.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     last_heard_at: Instant,
@@ -181,7 +169,6 @@ impl Shared {
     }
 
     /// Returns the member id, in etcd's API, of the machine that runs the client node `client`.
-    #[doc(hidden)]
     #[must_use]
     pub fn member_id(&self, client: NodeId) -> u64 {
         let listed = self
@@ -192,7 +179,6 @@ impl Shared {
 
     /// Returns the names and ids of those `nodes` that the configuration does not list. Other nodes
     /// may not know these names.
-    #[doc(hidden)]
     pub fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {
         let config = self.config();
         let unlisted = nodes.filter(|node| config.node(*node).is_none());
@@ -203,7 +189,6 @@ impl Shared {
     ///
     /// That is normally the same address. But if the nodes of a machine share one peer port, `port`
     /// only identifies the node, and the shared port must be dialled.
-    #[doc(hidden)]
     pub fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
         Address::new(host, shared.map_or(port, |endpoint| endpoint.port))
@@ -341,7 +326,6 @@ impl Shared {
 
     /// Returns a receiver that is notified when a leader with a higher ballot is seen.
     #[must_use]
-    #[doc(hidden)]
     pub fn leader_changes(&self) -> watch::Receiver<Option<SeenLeader>> {
         self.leader.subscribe()
     }
@@ -400,13 +384,6 @@ impl Shared {
         }
     }
 
-    /// Returns the learners that this node has a link to. Reads try these learners first.
-    #[must_use]
-    pub fn reachable_learners(&self) -> BTreeSet<LearnerId> {
-        let learners = self.peers.known().learners();
-        learners.into_iter().filter(|learner| self.peers.is_up(learner.node())).collect()
-    }
-
     /// 64 random bits.
     #[must_use]
     pub fn random_u64(&self) -> u64 {
@@ -419,20 +396,6 @@ impl Shared {
         let mut seed = [0; 32];
         self.rng.lock().fill_bytes(&mut seed);
         seed
-    }
-
-    /// The former name of [`random_u64`](Self::random_u64).
-    #[deprecated = "use `random_u64`"]
-    #[must_use]
-    pub fn chance_u64(&self) -> u64 {
-        self.random_u64()
-    }
-
-    /// The former name of [`random_seed`](Self::random_seed).
-    #[deprecated = "use `random_seed`"]
-    #[must_use]
-    pub fn chance_seed(&self) -> [u8; 32] {
-        self.random_seed()
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::paxos::codec::frame;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{FormatVersion, Incarnation};
 use paxosd_http::link::{
     Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
@@ -47,6 +47,7 @@ const STOP_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that has read its credentials, and has not opened its directory yet.
 #[derive(Debug)]
 pub struct PreparedNode {
+    /// The state that all tasks of the node share.
     pub shared: Arc<Shared>,
     /// The gossip service, which is not running yet, and the handle to it.
     gossip: (Prepared, GossipHandle),
@@ -59,8 +60,11 @@ pub struct PreparedNode {
 /// A node whose tasks run.
 #[derive(Debug)]
 pub struct RunningNode {
+    /// The state that all tasks of the node share.
     pub shared: Arc<Shared>,
+    /// The handles to the tasks of the node's roles.
     pub roles: Roles,
+    /// The handle to the gossip task.
     pub gossip: GossipHandle,
     /// Accepts the links of other nodes.
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,

@@ -32,7 +32,6 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// What all nodes together have done. Messages within a process do not count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Counts {
     /// Messages of the protocol and of gossip.
     pub messages: usize,
@@ -57,7 +56,6 @@ impl Counts {
 
 /// Which nodes a cluster has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Layout {
     /// Those of `config/cluster.yaml`, each in its own process.
     TenNodes,

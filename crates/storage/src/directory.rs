@@ -6,10 +6,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_core::paxos::log_file::{Checkpoint, LogFile};
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{NewerFormat, Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
@@ -67,7 +67,6 @@ impl Directory {
     /// identity file, and refuses a directory with an unfinished restore.
     ///
     /// Also returns whether the identity file had to be rewritten.
-    #[doc(hidden)]
     pub fn open_repairing(path: &Path, identity: &Identity) -> Result<(Self, bool), DiskError> {
         check_no_unfinished_restore(path)?;
         let mut was_damaged = false;
@@ -132,7 +131,6 @@ impl Directory {
 
     /// Returns a function that checks the identity file and rewrites it if it is missing or
     /// damaged. The function can run on another thread, and returns whether it rewrote the file.
-    #[doc(hidden)]
     pub fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
         let path = self.path.clone();
         let identity = self.identity.clone();
@@ -152,14 +150,12 @@ impl Directory {
 
     /// Returns a reader for this directory's files. The reader stays valid when the segments are
     /// reopened.
-    #[doc(hidden)]
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
     /// Discards the partly written checkpoint, if there is one.
-    #[doc(hidden)]
     pub fn drop_draft(&mut self) {
         self.draft = None;
     }

@@ -26,7 +26,6 @@ mod error;
 mod fixture;
 mod identity;
 mod incoming;
-#[doc(hidden)]
 pub mod member_table;
 mod name_files;
 mod old_data;
@@ -35,10 +34,8 @@ mod quarantine;
 mod reader;
 mod recover;
 mod restore;
-#[doc(hidden)]
 pub mod restore_notes;
 mod scan;
-#[doc(hidden)]
 pub mod second_cluster;
 mod segments;
 mod snapshots;
@@ -52,37 +49,25 @@ mod value_files;
 
 pub use checkpoint::read_checkpoint;
 pub use directory::Directory;
-#[doc(hidden)]
 pub use durable::{Replacement, TemporaryName, directory_of, replace_file, replace_private};
 pub use error::DiskError;
-#[doc(hidden)]
 pub use error::is_full;
 pub use identity::Identity;
-#[doc(hidden)]
 pub use incoming::Incoming;
-#[doc(hidden)]
 pub use name_files::{NameFile, NameFiles};
-#[doc(hidden)]
 pub use old_data::OldData;
 pub use paxosd_core::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,
 };
-#[doc(hidden)]
 pub use quarantine::{has_quarantined_state, outvoted_folders, quarantined_snapshot};
 pub use reader::Reader;
 pub use recover::{Survivors, SurvivorsError};
-#[doc(hidden)]
 pub use restore::begin as begin_restore;
 pub use restore::{RestoreError, check_target, restore_directory};
-#[expect(deprecated, reason = "the former names stay")]
-pub use restore::{fill, restore};
 pub use scan::{PartsLeft, scan};
 pub use segments::Segments;
-#[doc(hidden)]
 pub use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
-#[doc(hidden)]
 pub use uncached::is_bad_sector;
-#[doc(hidden)]
 pub use unused::{CATCHING_UP_FILE, clear_if_unused};

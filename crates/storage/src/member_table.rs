@@ -45,6 +45,7 @@ impl TableEpoch {
         Self(member_table.epoch().clone())
     }
 
+    /// Returns the epoch that this file records.
     #[must_use]
     pub const fn epoch(&self) -> &Epoch {
         &self.0

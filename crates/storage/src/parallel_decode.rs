@@ -10,8 +10,8 @@ use std::panic::resume_unwind;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread;
 
+use parking_lot::Mutex;
 use paxosd_core::paxos::log_file::{Field, Unreadable};
-use paxosd_core::types::locks::Mutex;
 
 use super::checkpoint::READ_CHUNK_BYTES;
 

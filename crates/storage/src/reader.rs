@@ -5,15 +5,15 @@ use std::fs::File;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_core::paxos::journal::{
     Extent, Frame, Generation, JournalError, Position, StorageError, find_batch, read_batch,
 };
 use paxosd_core::paxos::log_file::{LogReader, ValueFile};
 use paxosd_core::paxos::scrub::FileId;
-use paxosd_core::types::locks::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{pread, retry_on_intr};
@@ -91,14 +91,12 @@ impl Reader {
     }
 
     /// Records the log's current value files, so that reads can check their lengths.
-    #[doc(hidden)]
     pub fn expect_value_files(&self, expected_value_files: Arc<[ValueFile]>) {
         *self.expected_value_files.lock() = expected_value_files;
     }
 
     /// Waits until a read has failed, and then returns and clears the set of affected files.
     /// Cancel-safe.
-    #[doc(hidden)]
     pub async fn suspects(&self) -> BTreeSet<FileId> {
         drop(self.suspects.subscribe().wait_for(|suspects| !suspects.is_empty()).await);
         self.suspects.send_replace(BTreeSet::new())
@@ -119,7 +117,6 @@ impl Reader {
     }
 
     /// Reads `length` raw bytes at `offset` of a segment or value file, or fewer at its end.
-    #[doc(hidden)]
     pub fn bytes(
         &self,
         generation: Generation,

@@ -120,10 +120,8 @@ pub struct Survivors {
     /// How many slots could not be included in the backup, because earlier slots are lost.
     pub left_out: u64,
     /// How many recovered slots have votes from fewer acceptors than a quorum.
-    #[doc(hidden)]
     pub without_quorum: u64,
     /// The directory names of the nodes with damaged files.
-    #[doc(hidden)]
     pub damaged: Vec<String>,
     /// The header of the backup.
     contents: Contents,

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use paxosd_core::backup::{Backup, BackupError, Continuation, LoadError, load};
 use paxosd_core::kv::Store;
-use paxosd_core::paxos::journal::{JournalError, Storage, StorageError};
-use paxosd_core::paxos::log_file::{Files, LogFile};
+use paxosd_core::paxos::journal::{JournalError, StorageError};
+use paxosd_core::paxos::log_file::LogFile;
 use paxosd_core::types::Index;
 
 use super::durable::sync_directory;
@@ -184,38 +184,6 @@ fn create_learner_directory<R: Read>(
     let segments = directory.segments(segment_bytes)?;
     let (store, _) = LogFile::open(directory.storage_id(), segments, None)?;
     Ok(load(store, &mut directory, &identity.cluster, backup, continuation, now_ms)?)
-}
-
-/// Like [`restore_directory`], but it does not return the keys.
-///
-/// # Errors
-/// The same as for [`restore_directory`].
-#[deprecated = "use `restore_directory`"]
-pub fn restore<R: Read>(
-    path: &Path,
-    identity: &Identity,
-    backup: Backup<R>,
-    skip_to: Option<Index>,
-    settings: (u64, u64),
-) -> Result<(), RestoreError> {
-    restore_directory(path, identity, backup, skip_to, settings).map(drop)
-}
-
-/// Like [`load`], but it does not return the keys.
-///
-/// # Errors
-/// The same as for [`load`].
-#[deprecated = "use `backup::load`"]
-pub fn fill<S: Storage, R: Read>(
-    log: LogFile<S>,
-    files: &mut impl Files,
-    cluster: &str,
-    backup: Backup<R>,
-    skip_to: Option<Index>,
-    now_ms: u64,
-) -> Result<(), RestoreError> {
-    load(log, files, cluster, backup, skip_to, now_ms)?;
-    Ok(())
 }
 
 /// Returns whether `path` is empty, apart from the leftovers of an interrupted restore.

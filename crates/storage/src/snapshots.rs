@@ -162,7 +162,6 @@ impl Snapshot {
 
     /// Returns the hash of the state in this snapshot. Reads the whole file, but does not keep the
     /// keys in memory.
-    #[doc(hidden)]
     pub fn hash(&self) -> Result<u128, DiskError> {
         Ok(self.load_without_keys()?.into_log().hash())
     }
@@ -197,7 +196,6 @@ impl Directory {
     /// Runs `save`, which stores a snapshot, without duplicating the state on disk. A learner's
     /// only snapshot starts as a hard link to the checkpoint, and is normally replaced with a real
     /// copy. Here it stays a link, until the next checkpoint or restart makes the copy.
-    #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.allows_hard_linked_snapshot = true;
         let saved = save(self);

@@ -28,7 +28,6 @@ pub const ONLY_CLUSTER: &str = "only-cluster";
 
 /// The name of the health check that fails on the only member of a cluster, if a peer that it is
 /// told to join belongs to another cluster.
-#[doc(hidden)]
 pub const LISTED_PEERS: &str = "listed-peers";
 
 /// The name of a health check that nodes do not report themselves. The querying side records it as

@@ -15,18 +15,23 @@ use super::{ControllerReport, PendingEdit, TableReport};
 
 /// The fields of `/view-logs?brief=true`, for all roles. A field has its default value if it
 /// belongs to another role, or if an older node does not send it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the response")]
 pub struct Brief {
     /// The id of the responding node. Older nodes send only `name`.
     pub node_id: Option<u8>,
+    /// The name of the node.
     pub name: String,
+    /// Whether a proposer leads.
     pub is_leader: bool,
+    /// Whether a proposer runs an election.
     pub in_election: bool,
+    /// The id of the leader that the node knows.
     pub current_leader: Option<u64>,
+    /// The proposal number of an acceptor's promise.
     pub highest_promised_number: Option<u64>,
+    /// The acceptors that the leader does not reach.
     pub missing_acceptors: Vec<String>,
     /// The number of the node's current epoch.
     pub epoch_number: u64,
@@ -64,18 +69,28 @@ pub struct Brief {
     pub detours: Vec<u64>,
     /// The ids of the nodes to which this node has a link. Older nodes do not send them.
     pub linked: Option<Vec<u64>>,
+    /// The last slot that a learner has applied.
     pub delivered_slot: Option<u64>,
+    /// Whether an acceptor votes.
     pub voting: Option<bool>,
+    /// Why an acceptor does not vote.
     pub not_voting_because: Option<String>,
+    /// The size of an acceptor's journal.
     pub journal_bytes: u64,
+    /// The learners that keep an acceptor from trimming its journal.
     pub lagging_learners: Vec<String>,
+    /// Why a learner serves no reads.
     pub not_serving_because: Option<String>,
+    /// The slot up to which an acceptor has discarded its votes.
     pub trimmed_slot: Option<u64>,
+    /// The last index of a learner's list.
     pub delivered_index: Option<u64>,
+    /// The first index that a learner still keeps.
     pub oldest_index: Option<u64>,
     /// The size of a learner's list. Older learners do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub list: Option<ListSize>,
+    /// How many of a client node's writes wait for their outcome.
     pub in_flight: Option<u64>,
     /// The highest format version that the node's binary supports. The first release does not send
     /// it.
@@ -84,11 +99,17 @@ pub struct Brief {
     pub format_version_allowed: Option<u32>,
     /// The format version in force, as far as a proposer or a learner knows.
     pub format_version: Option<u32>,
+    /// The newest report that a learner has from an archiver.
     pub archive: Option<Archived>,
+    /// The newest report for each archive.
     pub archives: Vec<Destination>,
+    /// The setting `backup.max_age_s`.
     pub archive_max_age_s: u64,
+    /// The memory and the disk space that the node has and needs.
     pub capacity: Capacity,
+    /// The state of the node's files.
     pub files: FileReport,
+    /// How much of its shared limits the callers of the node use.
     pub limits: Vec<Used>,
     /// Whether a learner is stuck: it needs slots that the acceptors have trimmed, and no other
     /// learner sends them.
@@ -138,11 +159,14 @@ pub struct Brief {
     pub link_losses: Vec<LinkLoss>,
     /// The duplicate processes that this node refuses: processes that claim the id of another node.
     pub twins: Vec<DuplicateProcess>,
+    /// The first slot that the leader does not know to be chosen.
     pub first_unchosen_slot: Option<u64>,
     /// The highest slot that an acceptor has voted for. `voted_slot` is another name for it.
     pub durable_slot: Option<u64>,
+    /// The same as `durable_slot`.
     pub voted_slot: Option<u64>,
     /// The highest slot that a learner has seen. `seen_slot` is another name for it.
     pub chosen_slot: Option<u64>,
+    /// The same as `chosen_slot`.
     pub seen_slot: Option<u64>,
 }

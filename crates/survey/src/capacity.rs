@@ -65,7 +65,6 @@ pub struct KeyStore {
 }
 
 /// The size of the list of values, as one learner has it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListSize {
@@ -176,7 +175,6 @@ impl Disk {
 }
 
 /// Returns the bytes of memory that a learner may need if `keys.max_bytes` is `bytes_max`.
-#[doc(hidden)]
 #[must_use]
 pub const fn memory_needed(bytes_max: u64) -> u64 {
     bytes_max / 100 * MEMORY_NEEDED_PERCENT_OF_QUOTA + MEMORY_BESIDES_STORE_BYTES

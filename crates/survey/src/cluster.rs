@@ -1,6 +1,6 @@
 //! The report on the cluster's status: the JSON document of `GET /cluster` and of `paxosd status`.
 
-use paxosd_core::types::{NodeId, Role};
+use paxosd_core::types::Role;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{Disk, KeyStore};
@@ -65,7 +65,6 @@ pub struct Cluster {
 /// An archiver's progress report: when its continuous backup of the log was last known to be
 /// complete, and up to which slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Archived {
     /// How many seconds ago the archive was last complete.
     pub age_s: u64,
@@ -76,19 +75,17 @@ pub struct Archived {
 impl Archived {
     /// Creates a report that is `age_s` seconds old, of an archive that ends at `slot`.
     #[must_use]
-    #[doc(hidden)]
     pub const fn new(age_s: u64, slot: u64) -> Self {
         Self { age_s, slot }
     }
 
     /// Attaches the archive's `url` to this report.
     #[must_use]
-    #[doc(hidden)]
     pub const fn at(self, url: String) -> Destination {
         Destination { url, archived: self }
     }
 
-    #[doc(hidden)]
+    /// Returns the progress as a sentence.
     #[must_use]
     pub fn sentence(self) -> String {
         let age = humantime::format_duration(std::time::Duration::from_secs(self.age_s));
@@ -98,7 +95,6 @@ impl Archived {
 
 /// The location of an archive (continuous backup), and its newest progress report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Destination {
     /// The URL of the archive, or its path on the archiver's machine.
     pub url: String,
@@ -301,12 +297,6 @@ impl Cluster {
     pub fn name_of(&self, id: u64) -> String {
         let node = self.nodes.iter().find(|node| u64::from(node.id) == id);
         node.map_or_else(|| format!("node {id}"), |node| node.name.clone())
-    }
-
-    /// Returns the node with this `id`.
-    #[deprecated(note = "search `nodes` instead")]
-    pub fn node_mut(&mut self, id: NodeId) -> Option<&mut Node> {
-        self.nodes.iter_mut().find(|node| node.id == id.get())
     }
 }
 

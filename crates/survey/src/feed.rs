@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// How many events are kept for new and slow readers.

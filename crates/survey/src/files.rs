@@ -13,12 +13,14 @@ pub struct FileReport {
     /// The names of the first `NAMED_MAX` damaged files that are not replaced yet. `damaged_count`
     /// counts all of them.
     pub damaged: Vec<String>,
+    /// How many files are damaged.
     pub damaged_count: u64,
     /// How many damaged files the node has replaced since it started.
     pub repaired: u64,
     /// The first `NAMED_MAX` ranges of list indices whose values the node has lost, with inclusive
     /// ends. `missing_count` counts all lost indices.
     pub missing: Vec<[u64; 2]>,
+    /// How many indices are lost.
     pub missing_count: u64,
     /// Whether the node keeps damaged files in quarantine, because their repair has not finished.
     pub has_aside: bool,
@@ -31,6 +33,7 @@ pub struct FileReport {
     pub failure: Option<String>,
     /// How many more free bytes a learner would need to repair its files.
     pub repair_lacks_bytes: u64,
+    /// The progress of the check of all files.
     pub scrub: ScrubReport,
 }
 
@@ -48,6 +51,7 @@ pub struct ScrubReport {
     /// How many files the scrub has to check for damage. `checked` is how many it has checked so
     /// far.
     pub files: usize,
+    /// How many files the scrub has checked.
     pub checked: usize,
     /// The names of the first few damaged files that the scrub has found.
     pub found: Vec<String>,
@@ -64,6 +68,7 @@ impl FileReport {
         self.damaged_count == 0 && self.missing_count == 0 && !self.has_aside
     }
 
+    /// Sets `damaged` and `damaged_count` from the names of all damaged `files`.
     pub fn set_damaged(&mut self, files: impl ExactSizeIterator<Item: ToString>) {
         self.damaged_count = u64::try_from(files.len()).unwrap_or(u64::MAX);
         self.damaged = files.take(NAMED_MAX).map(|file| file.to_string()).collect();

@@ -26,13 +26,11 @@ mod edit;
 mod endpoints;
 mod events;
 mod feed;
-#[doc(hidden)]
 pub mod files;
 mod findings;
 #[cfg(test)]
 mod fixture;
 mod hosts;
-#[doc(hidden)]
 pub mod limits;
 mod live;
 mod logins;
@@ -41,46 +39,33 @@ mod members;
 mod members_response;
 mod progress;
 mod sample;
-#[doc(hidden)]
 pub mod slowness;
 mod surveyor;
 mod table;
-#[doc(hidden)]
 pub mod top;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use ask::health_problem;
-#[doc(hidden)]
 pub use ask::{LISTED_PEERS, ONLY_CLUSTER};
-#[doc(hidden)]
 pub use brief::Brief;
 pub use cluster::Cluster;
-#[doc(hidden)]
 pub use controller::{ControllerReport, ControllerState};
-#[doc(hidden)]
 pub use edit::PendingEdit;
-#[doc(hidden)]
 pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
-#[doc(hidden)]
 pub use findings::{SLOW_SYNC_MS, WRITES_WAIT_KIND};
-#[doc(hidden)]
 pub use hosts::own_slow_lookups;
 pub use live::{Live, Source};
-#[doc(hidden)]
 pub use logins::{FailingLogins, Opening};
-#[doc(hidden)]
 pub use measured::{Histogram, Measured};
 pub use members::id_in;
-#[doc(hidden)]
 pub use members_response::{MembersResponse, RunningChange};
 use paxosd_config::{Config, MachineConfig, NodeConfig, NodeEndpoint};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 pub use surveyor::Surveyor;
-#[doc(hidden)]
 pub use table::{MachineStage, TableMachine, TableReport};
 
 use self::cluster::Machine;
@@ -178,14 +163,12 @@ impl Target {
     }
 
     /// Returns the node's base URL at `address`, which must be one of the node's addresses.
-    #[doc(hidden)]
     #[must_use]
     pub fn url(&self, address: &Address) -> String {
         format!("{}://{address}{}", self.scheme, self.prefix)
     }
 
     /// Creates the target for a node of `config`, with the addresses at which callers reach it.
-    #[doc(hidden)]
     #[must_use]
     pub fn listed(config: &Config, node: &NodeConfig) -> Self {
         let api = config.api_entrance(node);
@@ -216,11 +199,4 @@ impl Target {
             is_paused: false,
         }
     }
-}
-
-/// The former name of [`health_problem`].
-#[deprecated = "use `health_problem`"]
-#[must_use]
-pub fn ailment(reply: &paxosd_http::Reply) -> Option<String> {
-    health_problem(reply)
 }

@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 /// How much of a limit is in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Used {
+    /// The limit.
     #[serde(flatten)]
     pub what: Limited,
+    /// How much of it is in use.
     pub taken: usize,
+    /// How much of it may be used.
     pub max: usize,
     /// The caller that uses the most, and how much it uses, if that is known.
     pub largest: Option<(String, usize)>,
@@ -18,7 +21,10 @@ pub struct Used {
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum Limited {
     /// The limit on the busy connections at this port.
-    Connections { port: u16 },
+    Connections {
+        /// The number of the port.
+        port: u16,
+    },
     /// The limit on the memory for watches, in bytes.
     Watches,
     /// A limit that a node of a newer version has reported, and that this version does not know.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_http::body::{BodySender, json_bytes, with_ok};
 use paxosd_http::{Body, HttpClient, sse};
 use serde::Serialize;

@@ -42,6 +42,7 @@ impl Throttling {
 pub struct LinkLoss {
     /// The id of one node of the other process.
     pub to: u8,
+    /// How many packets were sent.
     pub sent_packets: u64,
     /// The packets that TCP has retransmitted, except those that had arrived after all.
     pub lost_packets: u64,

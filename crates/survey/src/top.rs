@@ -33,8 +33,11 @@ pub struct Top {
     /// Whether light callers or folders were merged to save memory. The total is still exact at the
     /// top level, but each row is then a lower bound.
     pub is_estimate: bool,
+    /// The load of all rows together.
     pub total: Load,
+    /// The load by caller.
     pub callers: Vec<CallerRow>,
+    /// The load by folder.
     pub prefixes: Vec<PrefixRow>,
     /// `None` if no learner has responded.
     pub store: Option<StoreSize>,
@@ -48,6 +51,7 @@ pub struct Load {
     pub writes_per_s: f64,
     /// Each read of a key, of a range or of the list counts as one read.
     pub reads_per_s: f64,
+    /// The bytes of the written keys and values.
     pub written_bytes_per_s: f64,
     /// Includes the events that watches and streams deliver.
     pub read_bytes_per_s: f64,
@@ -63,6 +67,7 @@ pub struct CallerRow {
     /// The name of a user or of a certificate, or else an address. `None` stands for all callers
     /// without a row of their own.
     pub name: Option<String>,
+    /// The load of this row.
     #[serde(flatten)]
     pub load: Load,
 }
@@ -72,6 +77,7 @@ pub struct CallerRow {
 pub struct PrefixRow {
     /// The folder, for the kinds `Folder` and `Keys`. Otherwise it is empty.
     pub name: String,
+    /// What the row covers.
     pub kind: RowKind,
     /// How many keys there are, if that is known.
     pub keys: Option<u64>,
@@ -81,6 +87,7 @@ pub struct PrefixRow {
     pub history_bytes: Option<u64>,
     /// The size of the values in the list, estimated from a sample. `None` if the sample has none.
     pub event_bytes: Option<u64>,
+    /// The load of this row.
     #[serde(flatten)]
     pub load: Load,
 }
@@ -95,6 +102,7 @@ pub enum RowKind {
     Keys,
     /// The values of the list that have no name.
     List,
+    /// The calls for leases.
     Leases,
     /// Everything without a row of its own.
     #[default]
@@ -109,8 +117,11 @@ pub struct StoreSize {
     /// How many keys there are. `GET /store` calls this `count`.
     #[serde(alias = "count")]
     pub keys: u64,
+    /// Their size as the quota counts it.
     pub bytes: u64,
+    /// The quota.
     pub bytes_max: u64,
+    /// The size of the replaced versions and the deletions.
     pub history_bytes: u64,
     /// See [`ListSize`](crate::capacity::ListSize). Older learners do not report it.
     pub list_values: Option<u64>,
@@ -124,7 +135,9 @@ pub enum Sort {
     /// Writes and reads together.
     #[default]
     Calls,
+    /// Only the writes.
     Writes,
+    /// Only the reads.
     Reads,
     /// Written and read bytes together.
     Bytes,

@@ -11,7 +11,7 @@ images:
   # Never `latest`: a pod that starts again must run what its neighbours run.
   - name: paxos-node
     newName: registry.example.com/paxos-node
-    newTag: 0.5.0
+    newTag: 0.6.0
 patches:
   # Without tokens (k8s/tls), anybody could write, so nothing is published outside of the cluster.
   # Without these three patches it is as in the base.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use paxosd::cli::args::Cli;
+use paxosd::cli::args::CommandLine;
 use paxosd::config::{Config, NodeConfig, TlsMode};
 use paxosd::types::{NodeId, Role};
 use serde_json::Value;
@@ -599,6 +599,7 @@ fn run(command: &mut Command) -> (i32, String) {
 fn assert_commands_parse(text: &str) {
     for command in text.split('`').skip(1).step_by(2).filter(|it| it.starts_with("paxosd ")) {
         let words = command.split(' ').map(|word| word.trim_matches('\''));
-        Cli::parse_line(words).unwrap_or_else(|error| panic!("`{command}` in {text}: {error}"));
+        CommandLine::parse_line(words)
+            .unwrap_or_else(|error| panic!("`{command}` in {text}: {error}"));
     }
 }

@@ -1,7 +1,7 @@
 //! Rules for the pods: their permissions, probes, resources and placement.
 
 use clap::Parser as _;
-use paxosd::cli::args::{Cli, Verb};
+use paxosd::cli::args::{CommandLine, Subcommand};
 use paxosd::config::NodeConfig;
 use paxosd::types::Role;
 use serde_json::{Value, json};
@@ -118,8 +118,8 @@ impl Rules<'_> {
         let name = &node.name;
         let hook = &container["lifecycle"]["preStop"]["exec"]["command"];
         let command: Vec<String> = list(hook).iter().map(text).collect();
-        let wait_s = match Cli::try_parse_from(&command).map(|cli| cli.verb) {
-            Ok(Verb::Sleep { seconds }) => seconds,
+        let wait_s = match CommandLine::try_parse_from(&command).map(|cli| cli.subcommand) {
+            Ok(Subcommand::Sleep { seconds }) => seconds,
             _ => 0,
         };
         let has_callers = node.role != Role::Acceptor;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::gossip::{NodeStatus, State, View};
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Instant, NodeId};
 use paxosd_http::{Address, Body, Query, sse};
 use paxosd_node::advertised::client_urls;

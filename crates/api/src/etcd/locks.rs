@@ -16,17 +16,16 @@
 //!    earlier call acquired the lock.
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_core::kv::{
     Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
     OpResult, Put, Range, Refusal, Relation, Request as Change, RequestResult, Sort, SortBy,
     Target, Txn, TxnResult, Watch, Window,
 };
 use paxosd_core::types::Revision;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::xxh3::xxh3_128;
 use paxosd_etcd::messages::{
     CampaignRequest, CampaignResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,

@@ -35,7 +35,7 @@ impl EtcdCall {
         let shared = &self.service.shared;
         let kv = &self.service.kv;
         let lacks_quorum = kv.revision(true, self.timeout()).await.is_err() && shared.is_cut_off();
-        let mut response = kv.saved_keys_for(&self.caller, !lacks_quorum).await?;
+        let mut response = kv.saved_keys(&self.caller, !lacks_quorum).await?;
         if lacks_quorum {
             warn!("a snapshot is taken without a quorum; it may be old, and lack confirmed writes");
         }

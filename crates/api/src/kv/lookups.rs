@@ -64,7 +64,7 @@ impl StoreService {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let skipped = query.parse("skip")?.unwrap_or(0);
-        Ok(self.learner.serve_range_for(range, skipped, is_linearizable(query)?, timeout).await?)
+        Ok(self.learner.serve_range(range, skipped, is_linearizable(query)?, timeout).await?)
     }
 
     /// Handles `POST /answers`. A client node calls this if its write was applied, but it has not

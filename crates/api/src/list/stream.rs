@@ -82,7 +82,7 @@ impl ValuesService {
         timeout: Duration,
     ) -> HttpResult {
         if let Some(values) = plan.short_with_names(&text) {
-            return Ok(json_bytes(StatusCode::OK, text.whole(values)));
+            return Ok(json_bytes(StatusCode::OK, text.whole(&values)));
         }
         // Release the values that `plan` keeps in memory, because sending may take long.
         drop(plan);

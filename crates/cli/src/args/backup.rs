@@ -55,7 +55,6 @@ pub struct BackupArgs {
 
 /// The options of `paxosd scrub`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct ScrubArgs {
     /// The nodes or machines to check. Default: all acceptors and learners.
     #[arg(value_name = "NAME")]
@@ -68,22 +67,6 @@ pub struct ScrubArgs {
     pub config: Option<PathBuf>,
 }
 
-/// All options of `paxosd restore`: the exported ones, and the flags that were added later.
-#[derive(Debug, Args)]
-#[command(mut_args = skip_indices_by_default_for_install)]
-pub(crate) struct RestoreOptions {
-    #[command(flatten)]
-    pub(crate) released: RestoreArgs,
-    /// First stop this machine, move its data aside, and install FOLDER from `paxosd init
-    /// --restore`.
-    ///
-    /// Run this as root on each machine, and then start them all. Only the first machine reads the
-    /// backup, by default with `--skip-to auto`. The files are installed in /etc/paxosd, or beside
-    /// the file that --config names.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "name")]
-    pub(crate) install: Option<PathBuf>,
-}
-
 /// Makes `auto` the default of `--skip-to` with `--install`. `FounderArgs` cannot declare that,
 /// because it has no such flag.
 fn skip_indices_by_default_for_install(arg: Arg) -> Arg {
@@ -94,8 +77,9 @@ fn skip_indices_by_default_for_install(arg: Arg) -> Arg {
     }
 }
 
-/// The exported options of `paxosd restore`.
+/// The options of `paxosd restore`.
 #[derive(Debug, Args)]
+#[command(mut_args = skip_indices_by_default_for_install)]
 pub struct RestoreArgs {
     /// The backup, an archive, or a snapshot of etcd. `-` is a backup on standard input.
     pub file: PathBuf,
@@ -105,6 +89,14 @@ pub struct RestoreArgs {
     /// The moment to restore, if `file` is an archive.
     #[command(flatten)]
     pub moment: MomentArgs,
+    /// First stop this machine, move its data aside, and install FOLDER from `paxosd init
+    /// --restore`.
+    ///
+    /// Run this as root on each machine, and then start them all. Only the first machine reads the
+    /// backup, by default with `--skip-to auto`. The files are installed in /etc/paxosd, or beside
+    /// the file that --config names.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "name")]
+    pub install: Option<PathBuf>,
 }
 
 /// The options of `paxosd recover`.

@@ -21,16 +21,6 @@ pub struct UrlArgs {
     pub urls: Vec<Endpoint>,
 }
 
-/// All options of `paxosd members`: the exported ones, and the flags that were added later.
-#[derive(Debug, Args)]
-pub(crate) struct MembersOptions {
-    #[command(flatten)]
-    pub(crate) released: MembersArgs,
-    /// Remove a stopped learner even if it may have the only copy of some values.
-    #[arg(long, global = true)]
-    pub(crate) force: bool,
-}
-
 /// The options of `paxosd members`.
 #[derive(Debug, Args)]
 pub struct MembersArgs {
@@ -52,6 +42,9 @@ pub struct MembersArgs {
     /// How to print the response.
     #[arg(short, long, value_enum, default_value_t = Format::Text, global = true)]
     pub output: Format,
+    /// Remove a stopped learner even if it may have the only copy of some values.
+    #[arg(long, global = true)]
+    pub force: bool,
     /// The change to make. `None` only shows the members.
     #[command(subcommand)]
     pub order: Option<MembersCommand>,

@@ -1,11 +1,8 @@
 //! The command line that `paxosd` parses: every subcommand with its help text and examples.
-//!
-//! Other crates cannot see these types, so adding a field or a variant to them breaks no other
-//! crate. The parent module explains how to add a subcommand or a flag.
 
 use std::ffi::OsString;
 
-use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Command, CommandFactory, FromArgMatches, Parser};
 use paxosd_config::Unit;
 
 use super::kubernetes::{ControllerArgs, DeployStepsArgs};
@@ -13,10 +10,10 @@ use super::manual::{CompletionsArgs, ManArgs};
 use super::top::TopArgs;
 use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
-    EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitOptions, KeysOptions,
-    LeasesOptions, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, MembersOptions, OverviewArgs,
-    ReadOptions, RecoverArgs, RestoreOptions, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
-    TxnArgs, UsersArgs, WhyArgs, groups, repeating,
+    EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitArgs, KeysArgs, LeasesArgs,
+    LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, MembersArgs, OverviewArgs, ReadArgs,
+    RecoverArgs, RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs, TxnArgs,
+    UsersArgs, WhyArgs, groups, repeating,
 };
 
 /// The end of every `--help`.
@@ -58,27 +55,33 @@ const HELP_COLUMNS_MAX: usize = 100;
         "paxosd help read                 # explain a command"
     )
 )]
-pub(crate) struct CommandLine {
+pub struct CommandLine {
+    /// The subcommand, with its options.
     #[command(subcommand)]
-    pub(crate) subcommand: AnySubcommand,
+    pub subcommand: Subcommand,
 }
 
-/// Parses `args` by the full definition of the command line, and reads the result into a `T`. The
-/// first of `args` is the name of the binary.
-pub(crate) fn parse<T: FromArgMatches>(
-    args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-) -> Result<T, clap::Error> {
-    let mut command = definition();
-    let matches = command.try_get_matches_from_mut(args)?;
-    T::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
-}
+impl CommandLine {
+    /// Parses `args`. The first of them is the name of the binary.
+    ///
+    /// # Errors
+    /// When the command line is wrong, and when it asks for help or the version.
+    pub fn parse_line(
+        args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        let mut command = Self::definition();
+        let matches = command.try_get_matches_from_mut(args)?;
+        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    }
 
-/// Returns the definition that clap derives, completed with the exit codes and with the groups in
-/// which `paxosd --help` lists the subcommands.
-pub(crate) fn definition() -> Command {
-    let root = with_exit_codes_and_advice("", CommandLine::command());
-    let template = groups::help_template(&root);
-    root.help_template(template)
+    /// Returns the definition that clap derives, completed with the exit codes and with the groups
+    /// in which `paxosd --help` lists the subcommands.
+    #[must_use]
+    pub fn definition() -> Command {
+        let root = with_exit_codes_and_advice("", Self::command());
+        let template = groups::help_template(&root);
+        root.help_template(template)
+    }
 }
 
 /// Appends the exit codes, and the advice on whether the command is safe to run again, to the long
@@ -95,8 +98,8 @@ fn with_exit_codes_and_advice(line: &str, command: Command) -> Command {
 }
 
 /// Every subcommand of `paxosd`, with its help text.
-#[derive(Debug, Subcommand)]
-pub(crate) enum AnySubcommand {
+#[derive(Debug, clap::Subcommand)]
+pub enum Subcommand {
     /// Run a whole cluster on this machine, for development and tests.
     #[command(after_help = example!(
         "paxosd dev                   # start all nodes; Ctrl-C stops them"
@@ -119,7 +122,7 @@ pub(crate) enum AnySubcommand {
         "paxosd read --all > values.ndjson  # all values"
         "paxosd read --follow               # and new values as they come"
     ))]
-    Read(ReadOptions),
+    Read(ReadArgs),
     /// Write, print, list, watch and delete keys.
     #[command(after_help = example!(
         "paxosd keys put config/greeting hello"
@@ -128,7 +131,7 @@ pub(crate) enum AnySubcommand {
         "paxosd keys watch config/"
         "paxosd keys delete config/greeting"
     ))]
-    Keys(KeysOptions),
+    Keys(KeysArgs),
     /// Change keys and append values together, if conditions hold.
     ///
     /// If a condition does not hold, only the operations of `else` run, and the exit code is 4.
@@ -156,7 +159,7 @@ pub(crate) enum AnySubcommand {
         "paxosd leases list"
         "paxosd leases revoke 4711                    # deletes workers/a"
     ))]
-    Leases(LeasesOptions),
+    Leases(LeasesArgs),
     /// Run a command while holding a lock of the cluster.
     ///
     /// At any time, only one command runs under a lock, on all machines together. If the cluster
@@ -226,7 +229,7 @@ pub(crate) enum AnySubcommand {
         "paxosd members remove machine5               # the same, with `machines:`"
         "paxosd members lead proposer2                # moves the leader"
     ))]
-    Members(MembersOptions),
+    Members(MembersArgs),
     /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
     #[command(after_help = example!(
         "paxosd health --name acceptor1   # a node of the local cluster"
@@ -269,7 +272,7 @@ pub(crate) enum AnySubcommand {
         "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
         "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
-    Restore(RestoreOptions),
+    Restore(RestoreArgs),
     /// Create a new cluster from the surviving nodes, after most acceptors were lost permanently.
     ///
     /// The command reads the directories of all remaining learners and acceptors, reports what the
@@ -306,7 +309,7 @@ pub(crate) enum AnySubcommand {
         "paxosd init 10.0.0.6 --replace machine2   # machine2 is lost"
         "paxosd init --restore                     # all machines are lost"
     ))]
-    Init(InitOptions),
+    Init(InitArgs),
     /// Check a configuration file and print every mistake with its line.
     #[command(after_help = example!("paxosd check config/cluster.yaml"))]
     Check(CheckArgs),
@@ -398,13 +401,10 @@ pub(crate) enum AnySubcommand {
 
 #[cfg(test)]
 mod tests {
-    use clap::Args;
-
     use super::*;
-    use crate::args::{Cli, CliSubcommand, MembersArgs};
 
-    fn parse_words(line: &str) -> Result<AnySubcommand, clap::Error> {
-        parse::<CommandLine>(line.split(' ')).map(|parsed| parsed.subcommand)
+    fn parse_words(line: &str) -> Result<Subcommand, clap::Error> {
+        CommandLine::parse_line(line.split(' ')).map(|parsed| parsed.subcommand)
     }
 
     #[test]
@@ -415,7 +415,7 @@ mod tests {
             ("paxosd members remove learner1 --force", true),
             ("paxosd members remove -- --force", false),
         ] {
-            let Ok(AnySubcommand::Members(options)) = parse_words(line) else { panic!("{line}") };
+            let Ok(Subcommand::Members(options)) = parse_words(line) else { panic!("{line}") };
             assert_eq!(options.force, is_forced, "{line}");
         }
     }
@@ -427,50 +427,10 @@ mod tests {
             ("paxosd init --restore", (true, false)),
             ("paxosd init --restore --drill a", (true, true)),
         ] {
-            let Ok(AnySubcommand::Init(options)) = parse_words(line) else { panic!("{line}") };
+            let Ok(Subcommand::Init(options)) = parse_words(line) else { panic!("{line}") };
             assert_eq!((options.restore, options.drill), expected, "{line}");
         }
         assert!(parse_words("paxosd init").is_err());
         assert!(parse_words("paxosd init --drill a").is_err());
-    }
-
-    #[test]
-    fn the_exported_parser_accepts_flags_for_which_it_has_no_field() {
-        for line in ["paxosd init --restore --drill", "paxosd members --force remove learner1"] {
-            Cli::parse_line(line.split(' ')).unwrap();
-            Cli::try_parse_from(line.split(' ')).unwrap();
-        }
-    }
-
-    #[test]
-    fn every_exported_subcommand_is_part_of_the_command_line() {
-        let exported = CliSubcommand::augment_subcommands(Command::new("paxosd"));
-        for subcommand in exported.get_subcommands() {
-            assert!(AnySubcommand::has_subcommand(subcommand.get_name()), "{subcommand}");
-        }
-        exported.debug_assert();
-    }
-
-    /// Checks the recipe in the documentation of the parent module.
-    #[test]
-    fn a_subcommand_can_be_added_beside_exported_ones() {
-        #[derive(Debug, Subcommand)]
-        enum AddedCommand {
-            Example,
-        }
-        #[derive(Debug, Args)]
-        struct Options {
-            #[command(flatten)]
-            released: MembersArgs,
-            #[command(subcommand)]
-            added: Option<AddedCommand>,
-        }
-        for (name, is_added) in [("apply", false), ("example", true)] {
-            let command = Options::augment_args(Command::new("members"));
-            let matches = command.try_get_matches_from(["members", name]).unwrap();
-            let options = Options::from_arg_matches(&matches).unwrap();
-            assert_eq!(options.added.is_some(), is_added, "{name}");
-            assert_eq!(options.released.order.is_some(), !is_added, "{name}");
-        }
     }
 }

@@ -8,7 +8,6 @@ use super::DEFAULT_CONFIG_FILE;
 
 /// The options of `paxosd diff`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct DiffArgs {
     /// The configuration that the nodes run with, or the manifest of its `ConfigMap`.
     pub old: PathBuf,
@@ -24,7 +23,6 @@ pub struct DiffArgs {
 
 /// The options of `paxosd manifests`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct ManifestsArgs {
     /// The directory that has base/ and tls/.
     #[arg(default_value = "k8s")]

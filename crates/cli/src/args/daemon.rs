@@ -27,7 +27,6 @@ pub struct RunArgs {
 
 /// The arguments of `paxosd etcd`, which are the flags of etcd.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct EtcdArgs {
     /// The flags of etcd, such as --name, --data-dir, --listen-client-urls and --initial-cluster.
     #[arg(value_name = "FLAG", allow_hyphen_values = true, trailing_var_arg = true)]

@@ -113,26 +113,18 @@ pub struct ReadArgs {
     /// Print the index and a tab before each value.
     #[arg(long)]
     pub numbered: bool,
+    /// Leave out the values that have a name. They still count towards --limit.
+    ///
+    /// A caller that is limited to a prefix of keys can append only such values.
+    #[arg(long)]
+    pub unnamed: bool,
     /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
 }
 
-/// All options of `paxosd read`: the exported ones, and the flags that were added later.
-#[derive(Debug, Args)]
-pub(crate) struct ReadOptions {
-    #[command(flatten)]
-    pub(crate) released: ReadArgs,
-    /// Leave out the values that have a name. They still count towards --limit.
-    ///
-    /// A caller that is limited to a prefix of keys can append only such values.
-    #[arg(long)]
-    pub(crate) unnamed: bool,
-}
-
 /// The options of `paxosd txn`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct TxnArgs {
     /// The transaction as JSON, with `if`, `then` and `else`. `-` reads it from standard input.
     ///
@@ -152,7 +144,6 @@ pub struct TxnArgs {
 
 /// The options of `paxosd events`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 #[command(override_usage = "paxosd events [OPTIONS] [PREFIX]\n       \
                             paxosd events append [OPTIONS] <NAME> <VALUE>")]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]

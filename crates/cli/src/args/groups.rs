@@ -51,11 +51,11 @@ pub(super) fn help_template(root: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
+    use crate::args::CommandLine;
 
     #[test]
     fn each_command_is_in_one_group() {
-        let root = Cli::definition();
+        let root = CommandLine::definition();
         let shown = root.get_subcommands().filter(|it| !it.is_hide_set());
         let mut shown: Vec<_> = shown.map(Command::get_name).collect();
         let mut grouped: Vec<_> =

@@ -5,26 +5,12 @@ use paxosd_config::Unit;
 
 use super::{GatewayArgs, ImportArgs, InUnit};
 
-/// All options of `paxosd keys`. The binary parses this type in place of `KeysArgs`.
-#[derive(Debug, Args)]
-pub(crate) struct KeysOptions {
-    #[command(subcommand)]
-    pub(crate) command: AnyKeysCommand,
-}
-
-/// Every subcommand of `paxosd keys`. New ones go here, because `KeysCommand` is exported.
-#[derive(Debug, Subcommand)]
-pub(crate) enum AnyKeysCommand {
-    #[command(flatten)]
-    Released(KeysCommand),
-}
-
-/// The exported options of `paxosd keys`.
+/// The options of `paxosd keys`.
 #[derive(Debug, Args)]
 pub struct KeysArgs {
     /// The subcommand.
     #[command(subcommand)]
-    pub order: KeysCommand,
+    pub command: KeysCommand,
 }
 
 /// A subcommand of `paxosd keys`.
@@ -196,26 +182,12 @@ pub enum KeysCommand {
     History(HistoryArgs),
 }
 
-/// All options of `paxosd leases`. The binary parses this type in place of `LeasesArgs`.
-#[derive(Debug, Args)]
-pub(crate) struct LeasesOptions {
-    #[command(subcommand)]
-    pub(crate) command: AnyLeasesCommand,
-}
-
-/// Every subcommand of `paxosd leases`. New ones go here, because `LeasesCommand` is exported.
-#[derive(Debug, Subcommand)]
-pub(crate) enum AnyLeasesCommand {
-    #[command(flatten)]
-    Released(LeasesCommand),
-}
-
-/// The exported options of `paxosd leases`.
+/// The options of `paxosd leases`.
 #[derive(Debug, Args)]
 pub struct LeasesArgs {
     /// The subcommand.
     #[command(subcommand)]
-    pub order: LeasesCommand,
+    pub command: LeasesCommand,
 }
 
 /// A subcommand of `paxosd leases`.
@@ -308,7 +280,6 @@ fn parse_lease_id(text: &str) -> Result<i64, String> {
 
 /// The options of `paxosd keys history`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct HistoryArgs {
     /// The key. It may have been deleted.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]

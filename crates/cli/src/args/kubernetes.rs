@@ -6,43 +6,43 @@ use clap::Args;
 
 /// The options of `paxosd controller`.
 #[derive(Debug, Args)]
-pub(crate) struct ControllerArgs {
+pub struct ControllerArgs {
     /// The directory with `ca.crt` and `token` for asking the nodes. Without them, the controller
     /// asks the nodes of a secured cluster in their own pods.
     #[arg(long, value_name = "DIR", default_value = "/etc/paxosd-monitoring")]
-    pub(crate) monitoring_dir: PathBuf,
+    pub monitoring_dir: PathBuf,
 }
 
 /// The options of `paxosd deploy-steps`, which are those of `deploy-paxos-k8s.sh`.
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of the script")]
-pub(crate) struct DeployStepsArgs {
+pub struct DeployStepsArgs {
     /// The namespace of the nodes.
     #[arg(long, value_name = "NAME")]
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// The name of the overlay.
     #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
-    pub(crate) overlay: String,
+    pub overlay: String,
     /// The user has named the overlay.
     #[arg(long)]
-    pub(crate) overlay_named: bool,
+    pub overlay_named: bool,
     /// How many seconds to wait for each thing.
     #[arg(long, value_name = "S")]
-    pub(crate) timeout: u64,
+    pub timeout: u64,
     /// Restart all nodes at the same time.
     #[arg(long)]
-    pub(crate) at_once: bool,
+    pub at_once: bool,
     /// Only show the plan.
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Do not install a controller.
     #[arg(long)]
-    pub(crate) no_controller: bool,
+    pub no_controller: bool,
     /// A node that is lost.
     #[arg(long, value_name = "NAME")]
-    pub(crate) without: Vec<String>,
+    pub without: Vec<String>,
     /// A node that may be removed although the script has not deployed it.
     #[arg(long, value_name = "NAME")]
-    pub(crate) remove: Vec<String>,
+    pub remove: Vec<String>,
 }

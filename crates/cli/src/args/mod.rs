@@ -1,19 +1,6 @@
 //! Defines the command line: every subcommand with its options, examples and exit codes.
 //!
-//! # Adding a subcommand or a flag
-//!
-//! The exported types must not grow: a new field or variant would break other crates that build or
-//! match them. So the binary parses into private types, which wrap the exported ones. Their root is
-//! `CommandLine`. Add to the private types only:
-//!
-//! - A subcommand: add a variant to `AnySubcommand`, and list it in `groups` and `repeating`.
-//! - A flag: wrap the exported `…Args` type in a private `…Options` type that flattens it, as
-//!   `InitOptions` does, and add a field there.
-//! - A subcommand of `keys` or `leases`: add a variant to `AnyKeysCommand` or `AnyLeasesCommand`.
-//!   To add a flag to a variant that is exported, list the variants in the private enum instead of
-//!   flattening the exported one, as `AnySubcommand` does.
-//! - A subcommand of `members`: give `MembersOptions` an optional `#[command(subcommand)]` field
-//!   with a private enum. clap offers its variants beside the exported ones.
+//! To add a subcommand, add a variant to [`Subcommand`], and list it in `groups` and `repeating`.
 
 /// Builds the "Example:" section of a subcommand's help. This is a macro because `concat!` accepts
 /// only literals.
@@ -27,7 +14,7 @@ pub(crate) mod archive;
 mod backup;
 mod bench;
 mod cluster;
-pub(crate) mod command_line;
+mod command_line;
 mod config;
 mod credentials;
 mod daemon;
@@ -35,37 +22,27 @@ mod data;
 mod groups;
 mod init;
 mod keys;
-pub(crate) mod kubernetes;
+pub mod kubernetes;
 mod lock;
-pub(crate) mod manual;
-mod released;
+pub mod manual;
 mod repeating;
 pub(crate) mod tips;
-pub(crate) mod top;
+pub mod top;
 mod units;
 
 pub use self::archive::{ArchiveArgs, MomentArgs};
 pub use self::backup::*;
 pub use self::bench::{Api, BenchArgs, Work};
 pub use self::cluster::*;
+pub use self::command_line::{CommandLine, Subcommand};
 pub use self::config::{DiffArgs, ManifestsArgs};
 pub use self::credentials::*;
 pub use self::daemon::*;
-pub(crate) use self::data::ReadOptions;
 pub use self::data::*;
 pub use self::init::InitArgs;
-pub(crate) use self::init::InitOptions;
 pub use self::keys::*;
 pub use self::lock::{LockArgs, LockChildArgs};
-#[doc(hidden)]
-pub use self::released::CliSubcommand as Verb;
-pub use self::released::{Cli, CliSubcommand};
 pub(super) use self::units::InUnit;
-// Aliases under which earlier releases exported these types.
-pub use self::{
-    KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
-    MembersCommand as MembersOrder,
-};
 pub use crate::output::Format;
 
 /// Whether this is the unoptimised build that the tests and `./run.sh --quick` use.
@@ -86,18 +63,18 @@ mod tests {
 
     use super::*;
 
-    fn parse(args: &[&str]) -> Result<CliSubcommand, clap::Error> {
-        Cli::parse_line(["paxosd"].iter().chain(args)).map(|cli| cli.verb)
+    fn parse(args: &[&str]) -> Result<Subcommand, clap::Error> {
+        CommandLine::parse_line(["paxosd"].iter().chain(args)).map(|cli| cli.subcommand)
     }
 
     #[test]
     fn the_definition_is_valid() {
-        Cli::definition().debug_assert();
+        CommandLine::definition().debug_assert();
     }
 
     #[test]
     fn every_subcommand_shows_an_example_and_the_exit_codes() {
-        let mut command = Cli::definition();
+        let mut command = CommandLine::definition();
         for subcommand in command.get_subcommands_mut() {
             let name = subcommand.get_name().to_owned();
             let help = subcommand.render_long_help().to_string();
@@ -118,16 +95,16 @@ mod tests {
             }
             command.get_subcommands_mut().for_each(check);
         }
-        check(&mut Cli::definition().term_width(80));
+        check(&mut CommandLine::definition().term_width(80));
     }
 
     #[test]
     fn options_stand_before_and_after_a_value() {
         for args in [["send", "--key", "k", "x"], ["send", "x", "--key", "k"]] {
-            let CliSubcommand::Send(send) = parse(&args).unwrap() else { panic!("not send") };
+            let Subcommand::Send(send) = parse(&args).unwrap() else { panic!("not send") };
             assert_eq!((send.value.as_str(), send.key.as_deref()), ("x", Some("k")));
         }
-        let CliSubcommand::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
+        let Subcommand::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
             panic!("not send")
         };
         assert_eq!((send.value.as_str(), send.json), ("-5", true));
@@ -136,12 +113,12 @@ mod tests {
     #[test]
     fn a_value_arrives_as_it_was_typed() {
         for value in ["-", "", "two words", "\"it's\" $(ok)", "größer ✓", "{\"a\":1}"] {
-            let CliSubcommand::Send(send) = parse(&["send", value]).unwrap() else {
+            let Subcommand::Send(send) = parse(&["send", value]).unwrap() else {
                 panic!("not send")
             };
             assert_eq!((send.value.as_str(), send.json), (value, false));
         }
-        let CliSubcommand::Send(send) = parse(&["send", "--json", "--", "-5"]).unwrap() else {
+        let Subcommand::Send(send) = parse(&["send", "--json", "--", "-5"]).unwrap() else {
             panic!("not send")
         };
         assert_eq!((send.value.as_str(), send.json), ("-5", true));
@@ -150,7 +127,7 @@ mod tests {
     #[test]
     fn urls_may_be_given_again_but_not_beside_a_file() {
         let args = ["read", "--url", "http://a:1", "--url", "b:2", "--from", "3", "--stale"];
-        let CliSubcommand::Read(read) = parse(&args).unwrap() else { panic!("not read") };
+        let Subcommand::Read(read) = parse(&args).unwrap() else { panic!("not read") };
         let urls: Vec<String> = read.gateways.urls.iter().map(ToString::to_string).collect();
         assert_eq!(urls, ["http://a:1", "http://b:2"]);
         assert_eq!((read.from, read.limit, read.stale), (Some(3), None, true));
@@ -164,11 +141,11 @@ mod tests {
     fn dev_takes_its_directory_before_and_after_a_subcommand() {
         for args in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
         {
-            let CliSubcommand::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
+            let Subcommand::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
             assert_eq!(dev.data, PathBuf::from("d"));
             assert_matches!(dev.order, Some(Order::Kill { name }) if name == "a");
         }
-        let CliSubcommand::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else {
+        let Subcommand::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else {
             panic!("not dev")
         };
         assert_eq!(dev.nodes, ["a", "b"]);

@@ -52,11 +52,11 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use crate::args::Cli;
+    use crate::args::CommandLine;
 
     #[test]
     fn each_command_says_whether_it_may_be_repeated_and_names_only_its_own_options() {
-        let mut commands = vec![Cli::definition()];
+        let mut commands = vec![CommandLine::definition()];
         while let Some(command) = commands.pop() {
             commands.extend(command.get_subcommands().filter(|it| !it.is_hide_set()).cloned());
             let (name, help) =

@@ -113,10 +113,10 @@ fn tip_for_error(error: &Error, subcommand: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
+    use crate::args::CommandLine;
 
     fn error_text(args: &[&str]) -> String {
-        let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
+        let mut error = CommandLine::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
         add_tip(&mut error, args[0]);
         error.to_string()
     }
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn no_tip_is_for_a_word_that_is_a_command() {
-        let command = Cli::definition();
+        let command = CommandLine::definition();
         let under = |subcommand| command.find_subcommand(subcommand).unwrap();
         for (command, table) in [
             (&command, TOP_LEVEL_TIPS),

@@ -32,10 +32,10 @@ impl<P: TypedValueParser> TypedValueParser for InUnit<P> {
 
 #[cfg(test)]
 mod tests {
-    use crate::args::Cli;
+    use crate::args::CommandLine;
 
     fn parsed(line: &str) -> Result<String, String> {
-        let cli = Cli::parse_line(format!("paxosd {line}").split(' '));
+        let cli = CommandLine::parse_line(format!("paxosd {line}").split(' '));
         cli.map(|it| format!("{it:?}")).map_err(|error| error.to_string())
     }
 

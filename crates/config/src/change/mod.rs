@@ -109,7 +109,6 @@ impl Config {
     ///
     /// # Errors
     /// One error for each change that this process cannot make while it runs.
-    #[doc(hidden)]
     pub fn follow_accepted(
         &self,
         new: &Self,

@@ -151,7 +151,6 @@ impl fmt::Display for NodeIdentity {
 
 impl Config {
     /// Returns the reasons why the cluster `known` refuses this file.
-    #[doc(hidden)]
     #[must_use]
     pub fn verdict(&self, known: &KnownCluster) -> Verdict {
         let mut objections = Vec::new();
@@ -176,7 +175,6 @@ impl Config {
     }
 
     /// Returns a digest of the names, ids and roles of the nodes, whatever their order in the file.
-    #[doc(hidden)]
     #[must_use]
     pub fn identities_digest(&self) -> u64 {
         let line = |node: &NodeConfig| format!("{} {} {}\n", node.id, node.role, node.name);

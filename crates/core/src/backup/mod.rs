@@ -28,7 +28,6 @@
 
 pub mod archive;
 mod restore;
-#[doc(hidden)]
 pub mod votes;
 
 use std::io::{self, Read};

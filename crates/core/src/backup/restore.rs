@@ -127,7 +127,6 @@ impl Backup<Cursor<Vec<u8>>> {
 
     /// Like [`Backup::of_keys`], but the cluster begins with the term `term`. That needs format
     /// version 10.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_keys_in_term(store: Store, limits: LogLimits, term: u64) -> Self {
         Self::of_state(StateMachine::with_keys(limits, store).in_term(term), limits)

@@ -44,7 +44,6 @@ impl Admitted {
 pub(super) struct EpochMemberIds(u128);
 
 /// The epoch that a node has published by gossip.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedEpoch {
     /// The number of the epoch.
@@ -55,7 +54,6 @@ pub struct PublishedEpoch {
 
 impl NodeStatus {
     /// Returns the epoch that this node has published. Only acceptors and learners publish one.
-    #[doc(hidden)]
     #[must_use]
     pub fn epoch_members(&self) -> Option<PublishedEpoch> {
         let (number, ids) = EpochMemberIds::parse(self.metadata.get(EPOCH_MEMBERS_METADATA_KEY)?)?;

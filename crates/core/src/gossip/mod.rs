@@ -24,7 +24,6 @@
 //! how long a node has been without news. Gossip never decides who votes, because the epoch does.
 //! It does spread which machines have been removed (`admission`).
 
-#[doc(hidden)]
 pub mod abbreviation;
 mod admission;
 mod config;
@@ -47,7 +46,6 @@ use rand_chacha::ChaCha8Rng;
 use crate::types::{Instant, NodeId, Role};
 
 pub use admission::Admitted;
-#[doc(hidden)]
 pub use admission::PublishedEpoch;
 pub use config::{
     GossipConfig, METADATA_KEY_BYTES_MAX, METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, NUMBER_MAX,

@@ -74,7 +74,6 @@ impl Adoption {
     ///
     /// # Errors
     /// As [`Self::begin`].
-    #[doc(hidden)]
     pub fn with_history(
         compacted: Revision,
         revision: Revision,
@@ -121,7 +120,6 @@ impl Adoption {
     ///
     /// # Errors
     /// As [`Self::add`].
-    #[doc(hidden)]
     pub fn add_past(&mut self, key: &[u8], head: Head, value: &[u8]) -> Result<(), AdoptionError> {
         let key = Key::new(key);
         self.versions.add(Entry::new(key.clone(), head, value)).ok_or(AdoptionError::Key(key))
@@ -144,7 +142,6 @@ impl Store {
     ///
     /// # Errors
     /// When the keys do not fit into the configured size.
-    #[doc(hidden)]
     pub fn with_imported_quota(mut self, named: NamedQuota) -> Result<Self, AdoptionError> {
         let bytes = self.bytes();
         let enough_bytes = default_quota_for(bytes);
@@ -158,7 +155,6 @@ impl Store {
 
     /// Returns every stored version of every key. First comes the version that each key had before
     /// the compacted revision, and then all later changes in order.
-    #[doc(hidden)]
     pub fn all_versions(&self) -> impl Iterator<Item = Entry> + use<> {
         self.versions.clone().into_entries()
     }

@@ -32,7 +32,6 @@ const ELLIPSIS: &str = "…";
 const SHARED_SIGNATURES_MAX: usize = 16_384;
 
 /// Who or what has written a version.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writer<'a> {
     /// A user, a token or a certificate.
@@ -84,7 +83,6 @@ impl<'a> Writer<'a> {
 
 /// The time and the writer of a version. It takes 16 bytes, because the versions of one writer
 /// share the memory of its signature.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Author {
     /// The leader's time, in milliseconds since 1970. 0 if it is unknown.
@@ -165,7 +163,6 @@ impl Signatures {
 
 impl Request {
     /// Whether a caller's request can write or delete a key, and so should have a signature.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_change_keys(&self) -> bool {
         if let Self::Within(_, inner) = self {
@@ -177,7 +174,6 @@ impl Request {
 
 impl Store {
     /// Returns the author of `entry`, which must be a version in this store.
-    #[doc(hidden)]
     #[must_use]
     pub fn author_of(&self, entry: &Entry) -> Author {
         if entry.modified() <= self.imported_through {
@@ -188,7 +184,6 @@ impl Store {
 
     /// Returns the writer whose current keys with `prefix` take the most space, and that space in
     /// bytes. Keys with an unknown writer count as those of [`Writer::Unknown`].
-    #[doc(hidden)]
     #[must_use]
     pub fn largest_writer(&self, prefix: &[u8]) -> Option<(Author, usize)> {
         let mut bytes_by_signature = BTreeMap::<&[u8], usize>::new();

@@ -10,7 +10,6 @@ use crate::types::{IdempotencyKey, Index, Revision};
 
 /// The parts of a transaction that go beyond the key-value store: values to append to the
 /// replicated list of values, a condition on that list, and an idempotency key.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
     /// The values to append to the list of values if all conditions hold. Each is a JSON text, or
@@ -26,7 +25,6 @@ pub struct Extras {
 
 /// An idempotency key, with a digest of the transaction that uses it. The digest reveals when a key
 /// is reused for a different transaction.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Once {
     pub(crate) key: IdempotencyKey,
@@ -36,7 +34,6 @@ pub struct Once {
 
 /// The outcome of a transaction that uses the list of values or has an idempotency key. It contains
 /// no keys or values.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Receipt {
     /// Whether all conditions held.
@@ -106,7 +103,6 @@ impl Extras {
 impl Request {
     /// Returns the transaction in this request, looking through wrappers. `None` for other
     /// requests.
-    #[doc(hidden)]
     #[must_use]
     pub fn txn(&self) -> Option<&Txn> {
         if let Self::Within(_, inner) | Self::WithExtras(_, inner) = self {
@@ -120,7 +116,6 @@ impl Request {
 
     /// Returns a request that runs only one branch of this transaction. It has no conditions, no
     /// values to append, and no idempotency key.
-    #[doc(hidden)]
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "only transactions have branches")]
     pub fn branch(&self, succeeded: bool) -> Self {

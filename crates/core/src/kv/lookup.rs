@@ -155,13 +155,6 @@ impl Store {
         }
     }
 
-    /// The former name of [`events_from`](Self::events_from).
-    #[deprecated = "use `events_from`"]
-    #[must_use]
-    pub fn look_on(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
-        self.events_from(watch, from, bytes_max)
-    }
-
     /// Returns a CRC-32C of all keys at the revision `at`, or at the newest revision.
     fn checksum_of_keys_at(&self, at: Option<Revision>) -> Result<u32, Refusal> {
         let all = KeyRange::From(vec![0].into());

@@ -50,7 +50,6 @@ mod watch;
 pub use self::adoption::{Adoption, AdoptionError};
 pub(crate) use self::author::Attribution;
 use self::author::LEASE_EXPIRY_SIGNATURE;
-#[doc(hidden)]
 pub use self::author::{Author, Writer};
 pub use self::check::TxnLimits;
 pub use self::entry::{Entry, Head, Key, LeaseId};
@@ -59,7 +58,6 @@ pub use self::extras::{Extras, Once, Receipt};
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
-#[doc(hidden)]
 pub use self::named::Named;
 pub use self::overview::{Child, LeaseSummary, LockSummary, Share};
 pub use self::quota::{NamedQuota, Quota, Usage};
@@ -79,16 +77,6 @@ use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Epoch, Revision};
 
 // Hidden aliases, so that code that uses the former names of these types still compiles.
-#[doc(hidden)]
-pub use self::DeleteResult as DeleteAnswer;
-#[doc(hidden)]
-pub use self::OpResult as OpAnswer;
-#[doc(hidden)]
-pub use self::RangeResult as RangeAnswer;
-#[doc(hidden)]
-pub use self::RequestResult as Answer;
-#[doc(hidden)]
-pub use self::TxnResult as TxnAnswer;
 
 /// The maximum time to live of a lease, in seconds.
 const TTL_SECONDS_MAX: u64 = 9_000_000_000;
@@ -107,7 +95,6 @@ pub const RAISE_MAX: u64 = 1 << 52;
 pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
 /// The memory that is counted for each lease, in bytes.
-#[doc(hidden)]
 pub const LEASE_BYTES: u64 = 256;
 
 /// How much garbage collection each applied request does. Compaction only hides old versions of
@@ -448,7 +435,6 @@ impl Store {
 
     /// Returns the versions and deletions of `key` that were written before the revision `before`,
     /// newest first, as far back as the history goes.
-    #[doc(hidden)]
     pub fn versions_of(&self, key: &[u8], before: Revision) -> impl Iterator<Item = &Entry> {
         self.versions.versions_of(Key::new(key), before.previous())
     }

@@ -11,7 +11,6 @@ use super::KeyRange;
 use crate::types::planted::{Bug, planted};
 
 /// A stored value, split into its name and its JSON.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
     /// The name, which is never empty.

@@ -49,7 +49,6 @@ pub struct LockSummary<'a> {
 
 /// How much of the store the keys with a prefix take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Share<'a> {
     /// The prefix that was measured, or the key if only a single key was measured.
     pub name: &'a [u8],
@@ -69,7 +68,6 @@ impl Store {
 
     /// Like [`Store::shares`], but lists only folders. The second result has the sum of the keys
     /// that are in no folder below `prefix`.
-    #[doc(hidden)]
     #[must_use]
     pub fn folder_shares<'a>(
         &'a self,
@@ -81,7 +79,6 @@ impl Store {
 
     /// Like [`Store::folder_shares`], but counts the replaced versions and the deletions in the
     /// history. For a moment after a compaction, the result also counts compacted versions.
-    #[doc(hidden)]
     #[must_use]
     pub fn history_shares<'a>(
         &'a self,
@@ -134,7 +131,6 @@ impl Store {
     }
 
     /// Returns how long ago `lease` was last renewed, in seconds, or 0 if it does not exist.
-    #[doc(hidden)]
     #[must_use]
     pub fn idle_seconds(&self, lease: LeaseId) -> u64 {
         self.leases.get(lease).map_or(0, |found| self.leases.idle_seconds(found))

@@ -54,7 +54,6 @@ pub enum Request {
     /// A transaction that also uses the replicated list of values, or has an idempotency key. The
     /// list is outside the store, so only the learner's state machine can apply this request. It
     /// needs format version 9.
-    #[doc(hidden)]
     WithExtras(Box<Extras>, Box<Request>),
 }
 

@@ -15,7 +15,6 @@ pub enum RequestResult {
     /// The result of a transaction that uses the list of values or has an idempotency key. The
     /// `Receipt` has its overall outcome. The results of its operations are `None` if the history
     /// no longer has them, or if they are too long for a message.
-    #[doc(hidden)]
     WithReceipt(Box<Receipt>, Option<TxnResult>),
 }
 
@@ -204,7 +203,6 @@ impl RequestResult {
 
     /// Returns a copy of a `WithReceipt` result that has only the transaction's overall outcome,
     /// and so fits into any message. Returns `None` for all other results.
-    #[doc(hidden)]
     #[must_use]
     pub fn shortened(&self) -> Option<Self> {
         let Self::WithReceipt(receipt, _) = self else { return None };
@@ -213,7 +211,6 @@ impl RequestResult {
 
     /// Converts the result of [one branch](super::Request::branch) into the result of the whole
     /// transaction. Returns `None` if this is not the result of a transaction.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_branch(self, succeeded: bool) -> Option<TxnResult> {
         let Self::Txn(txn) = self else { return None };

@@ -124,7 +124,6 @@ impl Scope {
     }
 
     /// Returns the first range in `txn` that is outside this scope, for the audit log.
-    #[doc(hidden)]
     #[must_use]
     pub fn refused_keys(&self, txn: &Txn) -> Option<KeyRange> {
         self.0.as_ref()?.first_disallowed_range(txn).map(|(_, keys)| keys)

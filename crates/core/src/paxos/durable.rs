@@ -164,7 +164,6 @@ impl<S: Storage> Durable<S> {
 
     /// Notifies the acceptor of its `standby` identity, which must be on disk. While another
     /// directory has replaced its own, the acceptor asks to be readmitted under that identity.
-    #[doc(hidden)]
     pub const fn set_standby(&mut self, standby: Standby) {
         self.acceptor.set_standby(standby.storage);
     }

@@ -18,12 +18,6 @@ use super::codec::command::format_of;
 use super::log_file::StoredEntry;
 use super::state_machine::Outcome;
 
-// Earlier releases exported these items under other names, which remain as aliases.
-#[doc(hidden)]
-pub use self::ForwardedRead as Question;
-#[doc(hidden)]
-pub use self::ToPreVoteResponder as ToWitness;
-
 /// A message with its sender and its epoch, as nodes send it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
@@ -398,7 +392,6 @@ pub enum ToProposer {
 
 /// Which commands the disk of an acceptor or a learner can still store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-#[non_exhaustive]
 pub enum Space {
     /// There is space for any command.
     #[default]
@@ -413,7 +406,6 @@ pub enum Space {
 
 /// Messages with which learners find and repair damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Repair {
     /// Asks for the receiver's hash of its state after this slot.
     AskHash(Slot),

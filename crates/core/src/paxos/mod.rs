@@ -28,7 +28,6 @@
 
 pub mod acceptor;
 pub mod codec;
-#[doc(hidden)]
 pub mod coordinator;
 pub mod durable;
 pub mod edits;
@@ -41,7 +40,6 @@ pub mod journal;
 pub mod learner;
 mod least;
 pub mod log_file;
-#[doc(hidden)]
 pub mod machines;
 pub mod message;
 pub mod pre_vote;
@@ -50,15 +48,7 @@ mod recall;
 pub mod relays;
 mod reminders;
 pub mod scrub;
-#[doc(hidden)]
 pub mod standby;
 pub mod state_machine;
-#[doc(hidden)]
 pub mod terms;
 mod window;
-
-// Earlier releases exported these modules under other names, which remain as aliases.
-#[doc(hidden)]
-pub use self::pre_vote as witness;
-#[doc(hidden)]
-pub use self::relays as detours;

@@ -13,10 +13,6 @@ use crate::types::{
     AcceptorId, Ballot, EpochId, Instant, Membership, NodeId, ProposerId, Relation,
 };
 
-// Earlier releases exported this item under another name, which remains as an alias.
-#[doc(hidden)]
-pub use self::PreVoteResponder as Witness;
-
 /// The nonce of the `LeaderAlive` that is sent in reply to a replaced leader's heartbeat. No
 /// `IsLeaderAlive` request has this nonce.
 pub(super) const UNSOLICITED_REPLY_NONCE: u64 = 0;

@@ -23,10 +23,8 @@ mod cursor;
 mod ranking;
 mod search;
 
-#[doc(hidden)]
 pub use self::bookmark::Bookmark;
 pub use self::cursor::{Aborted, Cursor, Need};
-#[doc(hidden)]
 pub use self::ranking::{Ranking, Timing};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,

@@ -37,7 +37,6 @@ pub enum Route {
 
 /// The properties of a read that decide which learners are asked, how, and for how long.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Read {
     /// The transports that can carry the read (such as the link between nodes, or HTTP), cheapest
     /// first.
@@ -110,7 +109,6 @@ impl Candidate {
     }
 
     /// Whether this node's link to the learner is up.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_link_up(self) -> bool {
         self.is_link_up
@@ -134,7 +132,6 @@ pub fn in_order(me: NodeId, mut learners: Vec<Candidate>) -> Vec<Candidate> {
 
 /// One request to one learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attempt {
     /// The learner to ask.
     pub learner: LearnerId,
@@ -255,7 +252,6 @@ impl Search {
 
     /// Sets how long an attempt may take before the next one begins beside it. The default is
     /// [`HEDGE`]. The host must then also keep an overdue attempt running if it does not use HTTP.
-    #[doc(hidden)]
     pub const fn set_hedge_delay(&mut self, delay: Duration) {
         self.hedge_delay = delay;
         self.keeps_direct_attempts = true;
@@ -263,7 +259,6 @@ impl Search {
 
     /// Returns until when the host may wait for the running attempt over a link or within this
     /// process, without calling [`Search::step`]. Returns `None` if no such attempt runs.
-    #[doc(hidden)]
     #[must_use]
     pub fn direct_attempt_overdue_at(&self) -> Option<Instant> {
         self.direct_attempt.map(|attempt| attempt.overdue_at)

@@ -4,7 +4,6 @@ macro_rules! bugs {
     ($($(#[doc = $what:literal])+ $bug:ident,)+) => {
         /// A bug that `cargo museum` can plant.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum Bug {
             $($(#[doc = $what])+ $bug,)+
         }

@@ -222,7 +222,6 @@ pub enum Operation {
 /// A node checks permissions against a copy of the user table, which may be stale. So each request
 /// carries the pass, and learners refuse a pass that has been revoked (ADR 0052).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 #[doc(alias = "auth context")]
 pub enum Pass {
     /// The caller is listed in the token file, or is a node. No change of the user table revokes

@@ -97,7 +97,7 @@ impl FormatVersion {
     pub const AUTHORS: Self = Self(11);
 
     /// The highest version that this binary reads and writes.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 
     /// Returns the version with this number. Binaries of the first release send no version, which
     /// decodes as 0, so 0 means [`Self::FIRST`].

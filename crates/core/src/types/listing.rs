@@ -16,7 +16,6 @@ pub struct Listing([u8; Self::BYTES]);
 
 /// The log's record of the configuration file that was last applied to the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileRecord {
     /// The digest of the cluster's first epoch. After a restore, the log still has the record of
     /// the old cluster, which is recognized by its different digest.

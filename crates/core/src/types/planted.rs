@@ -2,8 +2,7 @@
 //! build contains them.
 //!
 //! To add a bug, add a variant to the list in `bugs.rs`, and make the faulty branch in the core
-//! depend on `planted(Bug::…)`. Import both names from this module. `types::Bug` is a frozen copy
-//! of the list for released callers, and never grows.
+//! depend on `planted(Bug::…)`. Import both names from this module.
 //!
 //! `planted` decides whether a faulty branch runs. In a normal build it returns the constant
 //! `false`, so the compiler removes the branch. The daemon refuses to compile with `cfg(planted)`
@@ -56,42 +55,6 @@ mod enabled {
 
 #[cfg(planted)]
 pub use self::enabled::{plant, planted};
-
-/// The functions that version 0.4.0 exported, which take that version's frozen `Bug` enum. Each
-/// kind of build defines them separately, because they can be `const` only in a normal build.
-#[cfg(not(planted))]
-pub(super) mod released {
-    use crate::types::released_bugs::Bug;
-
-    /// Whether `bug` is planted. In this build, no bug ever is.
-    #[must_use]
-    pub const fn planted(bug: Bug) -> bool {
-        super::planted(bug.to_current())
-    }
-
-    /// Does nothing and returns `false`, because this build cannot plant bugs.
-    #[must_use]
-    pub const fn plant(_: Option<Bug>) -> bool {
-        false
-    }
-}
-
-#[cfg(planted)]
-pub(super) mod released {
-    use crate::types::released_bugs::Bug;
-
-    /// Whether `bug` is planted on this thread.
-    #[must_use]
-    pub fn planted(bug: Bug) -> bool {
-        super::planted(bug.to_current())
-    }
-
-    /// Plants `bug` on this thread, or removes the planted one. Returns `true`.
-    #[must_use]
-    pub fn plant(bug: Option<Bug>) -> bool {
-        super::plant(bug.map(Bug::to_current))
-    }
-}
 
 #[cfg(all(test, not(planted)))]
 mod tests {

@@ -40,7 +40,6 @@ const BUCKET_FLAG: u32 = 1;
 const MAGIC: u32 = 0xED0C_DAED;
 
 /// Returns whether a file that begins with `head` has bbolt's magic number.
-#[doc(hidden)]
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
     head.get(PAGE_HEADER_BYTES..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))

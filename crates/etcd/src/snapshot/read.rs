@@ -156,14 +156,12 @@ impl<R: Read + Seek> Saved<R> {
     }
 
     /// Returns the first revision that can be read, which is that of the last compaction.
-    #[doc(hidden)]
     pub const fn compacted(&self) -> u64 {
         self.compacted_revision
     }
 
     /// Iterates over the last version of each key before the compacted revision, and then over all
     /// later changes. The flag of each item says whether it is the current version of its key.
-    #[doc(hidden)]
     pub fn history(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
@@ -171,7 +169,6 @@ impl<R: Read + Seek> Saved<R> {
     }
 
     /// Reads the users and roles.
-    #[doc(hidden)]
     pub fn users(&mut self) -> Result<Table, SavedError> {
         StoredUsers::read(&mut self.database).map(StoredUsers::into_table)
     }

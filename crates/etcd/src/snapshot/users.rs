@@ -129,7 +129,7 @@ fn stored_user(name: &str, user: &User) -> StoredUser {
         Credential::Token(hash) => stored.token = Bytes::copy_from_slice(&hash),
         Credential::Tokens(old, new) => stored.token = [old, new].concat().into(),
         Credential::Certificate(common_name) => stored.common_name = common_name,
-        Credential::NoPassword | _ => {}
+        Credential::NoPassword => {}
     }
     stored
 }

@@ -32,7 +32,7 @@ pub struct Admission {
     pub may_read: bool,
     /// Whether the caller may write.
     pub may_write: bool,
-    #[doc(hidden)]
+    /// Whether the caller has the permission to administer.
     pub may_administer: bool,
     /// Whether the caller may read the list of values. The list has no key prefixes, so this needs
     /// the read permission on all keys.
@@ -41,20 +41,16 @@ pub struct Admission {
     /// write permission on all keys.
     may_append: bool,
     /// Whether the caller may take a backup that contains the hashes of the users' secrets.
-    #[doc(hidden)]
     pub may_read_user_hashes: bool,
     /// Whether the caller is a node, or is defined in the token file. If so, changes of the user
     /// table do not affect it.
-    #[doc(hidden)]
     pub is_node_or_file_caller: bool,
     /// The caller's pass, if it is a user of the user table. A pass is a number that changes
     /// whenever the user may have lost a permission. Requests carry it, so that learners can refuse
     /// those that were authorized under old permissions (ADR 0052).
-    #[doc(hidden)]
     pub user_pass: Option<Pass>,
     /// Whether this call may return values to a caller that no node has checked against the user
     /// table. Such a call is refused once `auth enable` is active.
-    #[doc(hidden)]
     pub is_unchecked: bool,
     /// The requirement of the route, kept to check the admission again later.
     pub(super) needs: Needs,
@@ -83,7 +79,6 @@ pub(super) enum Identity<'a> {
 
 impl Admission {
     /// Returns an admission with a node's permissions, for requests that a node makes on its own.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_node() -> Self {
         Identity::Node.admission(Needs::Node, Credentials::default())
@@ -91,7 +86,6 @@ impl Admission {
 
     /// Returns the caller under which the call is recorded. While no permissions are checked, a
     /// caller is still known by the name in a certificate that the callers' port has verified.
-    #[doc(hidden)]
     #[must_use]
     pub fn recorded_caller(&self) -> Caller {
         if let (Caller::Anybody, Some(certificate)) = (&self.caller, &self.credentials.certificate)
@@ -112,7 +106,6 @@ impl Admission {
 
     /// Checks that the caller may use a transaction's `extras`: the values that it appends to the
     /// list of values, and its condition on that list's last index.
-    #[doc(hidden)]
     pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
         for name in extras.names().flatten() {
             let checked = self.scope.check_write(&KeyRange::One(name));
@@ -130,7 +123,7 @@ impl Admission {
             .hint(hint))
     }
 
-    #[doc(hidden)]
+    /// Returns whether the caller has sent a token.
     #[must_use]
     pub const fn has_token(&self) -> bool {
         self.credentials.token.is_some()
@@ -138,7 +131,6 @@ impl Admission {
 
     /// Returns the hash of the caller's token, if the token was issued by a login that this node
     /// has cached.
-    #[doc(hidden)]
     #[must_use]
     pub fn login(&self) -> Option<Hash> {
         self.credentials.login_user_id.and(self.credentials.token)
@@ -146,7 +138,6 @@ impl Admission {
 
     /// Returns the hash of the caller's token, if it looks like a login token but this node has not
     /// cached that login.
-    #[doc(hidden)]
     #[must_use]
     pub fn unknown_login(&self) -> Option<Hash> {
         self.credentials.unknown_login()

@@ -46,7 +46,6 @@ pub struct Guard {
 
 /// What a caller may do if it presents the certificate of a node that is not in the configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UnlistedPermissions {
     /// The node may make all calls, because unlisted nodes are allowed to join.
     #[default]
@@ -111,7 +110,6 @@ impl Guard {
 
     /// Authorizes a running call again with this guard, from the credentials in its earlier
     /// `admission`.
-    #[doc(hidden)]
     pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
         let credentials = admission.credentials.clone().with_cached_login(self.users.as_ref());
         let identity = self.identify_caller(&credentials, admission.needs)?;
@@ -133,25 +131,21 @@ impl Guard {
     }
 
     /// Returns this node's copy of the user table, if it has one.
-    #[doc(hidden)]
     pub fn table(&self) -> Option<&Table> {
         self.users.as_ref()?.replica().table()
     }
 
     /// Returns whether `auth enable` is active, according to this node's copy of the user table.
-    #[doc(hidden)]
     pub fn are_users_enabled(&self) -> bool {
         self.table().is_some_and(|table| table.is_enabled)
     }
 
     /// Returns the users, or `None` while callers need not authenticate as a user.
-    #[doc(hidden)]
     pub fn users_in_force(&self) -> Option<&Users> {
         self.users.as_ref().filter(|users| self.tokens.is_some() || !users.replica().is_open())
     }
 
     /// Returns whether a newer user table could admit a request that this guard has refused.
-    #[doc(hidden)]
     pub fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
         let credentials = self.credentials_of(request);
         let has_no_credentials = credentials.token.is_none() && credentials.certificate.is_none();
@@ -165,7 +159,6 @@ impl Guard {
 
     /// Returns the hash of the token in `request`, if it looks like a login token but this node has
     /// not cached that login.
-    #[doc(hidden)]
     pub fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
         self.credentials_of(request).unknown_login()
     }
@@ -179,7 +172,6 @@ impl Guard {
     /// Handles a login whose `password` is itself a valid token or node key. Returns that secret as
     /// the token for later requests. Returns `None` for other passwords, and if authentication is
     /// off.
-    #[doc(hidden)]
     pub fn log_in(&self, password: &str) -> Option<String> {
         let users = self.users_in_force();
         let is_known = |secret: &&str| {
@@ -193,7 +185,6 @@ impl Guard {
 
     /// Returns the caller of a refused request, for the audit log. Without valid credentials, the
     /// caller is anonymous.
-    #[doc(hidden)]
     pub fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
         let credentials = self.credentials_of(request);
         let identity = self.identify_caller(&credentials, needs).unwrap_or(Identity::Anybody);

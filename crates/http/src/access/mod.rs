@@ -23,40 +23,30 @@ use std::fmt;
 use std::sync::Arc;
 
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use paxosd_core::types::locks::RwLock;
+use parking_lot::RwLock;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
 pub use self::admission::{Admission, out_of_scope};
-#[doc(hidden)]
 pub use self::credentials::SeparatePort;
-#[doc(hidden)]
 pub use self::cross_site::ListedWebsite;
 pub use self::denial::Denial;
-#[doc(hidden)]
 pub use self::denial::user_hashes_forbidden_error;
 pub use self::guard::{Guard, UnlistedPermissions};
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
-#[doc(hidden)]
 pub use self::users::{LOGIN_PREFIX, permissions_of};
 
 // The former names, under which these types were released.
-#[doc(hidden)]
-pub use self::Permission as Right;
-#[doc(hidden)]
-pub use self::UnlistedPermissions as UnlistedRights;
 
 /// The request header with which a node declares that it checks its callers against the user table.
 /// CLI commands send it too. After `auth enable`, learners return no values to a node that omits
 /// this header.
-#[doc(hidden)]
 pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
 /// The request header with which a client node declares that it tells a learner when to leave the
 /// addresses of callers out of a forwarded read. An older client node does not, so it gets none.
-#[doc(hidden)]
 pub const GUARDS_ADDRESSES: HeaderName = HeaderName::from_static("paxos-guards-addresses");
 
 /// The minimum length of the shared key with which nodes authenticate each other. A shorter key
@@ -116,7 +106,6 @@ pub enum Needs {
 
 impl Needs {
     /// Returns whether the route can be used without authentication.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Nothing | Self::Encryption)
@@ -138,7 +127,6 @@ pub enum Caller {
 type Hash = [u8; 32];
 
 /// Returns the SHA-256 hash that is stored in place of a token or key.
-#[doc(hidden)]
 #[must_use]
 pub fn hash(secret: &[u8]) -> Hash {
     Sha256::digest(secret).into()
@@ -232,7 +220,6 @@ impl NodeKeys {
     }
 
     /// Returns a short checksum of each key's hash, starting with the key that this node presents.
-    #[doc(hidden)]
     pub fn fingerprints(&self) -> impl Iterator<Item = u32> {
         self.accepted_key_hashes.iter().map(|hash| crc32c::crc32c(hash))
     }
@@ -274,7 +261,6 @@ impl Bearer {
     }
 
     /// Sets whether requests also carry the [`CHECKS_USERS`] header.
-    #[doc(hidden)]
     #[must_use]
     pub fn checking_users(self, checks_users: bool) -> Self {
         Self { sends_checks_users_header: checks_users, ..self }

@@ -133,7 +133,6 @@ impl Tokens {
     /// Returns a digest that is equal for all token files with equivalent entries. The digest is
     /// kept short so that it reveals little, because every caller with the read permission may see
     /// it.
-    #[doc(hidden)]
     #[must_use]
     pub fn digest(&self) -> String {
         let [a, b, c, ..] =
@@ -143,7 +142,6 @@ impl Tokens {
 
     /// Returns the names of the callers whose entries differ from those in `old`, each with
     /// `"add"`, `"change"` or `"remove"`.
-    #[doc(hidden)]
     pub fn changes_since<'a>(
         &'a self,
         old: &'a Self,
@@ -158,7 +156,6 @@ impl Tokens {
     }
 
     /// Returns the names of all callers.
-    #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.entry_hashes.keys().map(String::as_str)
     }
@@ -243,7 +240,6 @@ impl Entry {
     ///
     /// # Errors
     /// When the entry would also be invalid in a token file.
-    #[doc(hidden)]
     pub fn into_edit(self) -> Result<Edit, SecretsError> {
         if !is_name(&self.name) {
             return Err(SecretsError::Name(self.name));
@@ -271,7 +267,6 @@ impl Entry {
     }
 
     /// Parses the output of [`Self::hash_of`].
-    #[doc(hidden)]
     #[must_use]
     pub fn parse_hash(sha256: &str) -> Option<Hash> {
         hash_from_hex(sha256)

@@ -2,11 +2,11 @@
 //! requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_core::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, User};
-use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 
 use super::tokens::{Account, UserPermissions};
@@ -28,7 +28,6 @@ pub struct Users {
     /// table is updated.
     logins: Arc<Mutex<KnownLogins>>,
     /// Notified when a login has been used, to wake the task that extends the lifetime of logins.
-    #[doc(hidden)]
     pub used: Arc<Notify>,
 }
 
@@ -52,7 +51,7 @@ impl PartialEq for Users {
 impl Eq for Users {}
 
 impl Users {
-    #[doc(hidden)]
+    /// Returns this node's copy of the users.
     #[must_use]
     pub const fn replica(&self) -> &Replica {
         &self.replica
@@ -60,7 +59,6 @@ impl Users {
 
     /// Caches the login tokens in a learner's reply. If the reply also has a new user table,
     /// returns a new `Users` with that table.
-    #[doc(hidden)]
     #[must_use]
     pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
         self.logins().remember(&fetched.logins);
@@ -89,14 +87,13 @@ impl Users {
         Some(next)
     }
 
-    #[doc(hidden)]
+    /// Locks the logins that this node knows.
     pub fn logins(&self) -> MutexGuard<'_, KnownLogins> {
         self.logins.lock()
     }
 
     /// Records a use of the login with this token hash, and returns the unique id (generation) of
     /// its user. Returns `None` if the login is not cached or has expired.
-    #[doc(hidden)]
     #[expect(clippy::must_use_candidate, reason = "a use also prolongs the login")]
     pub fn use_login(&self, token: &Hash) -> Option<u64> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::Frame;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::BodyError;

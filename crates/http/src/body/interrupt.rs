@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::{Body as _, Frame};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Body, BodyError, Kind};

@@ -30,7 +30,6 @@ use self::interrupt::Interruptible;
 pub use self::json::{
     JSON, NDJSON, check_json, is_ndjson, json, json_bytes, parse_json, pretty, with_ok,
 };
-#[doc(hidden)]
 pub use self::observed::BodyObserver;
 pub(super) use self::request::reserve_message;
 pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read, read_json};
@@ -126,7 +125,6 @@ impl Body {
     }
 
     /// Returns a body that sends `first` before this body.
-    #[doc(hidden)]
     #[must_use]
     pub fn preceded_by(self, first: Bytes) -> Self {
         Self(Kind::Preceded(first, Box::new(self)))
@@ -215,13 +213,6 @@ impl HttpBody for Body {
             | Kind::Preceded(..) => SizeHint::default(),
         }
     }
-}
-
-/// The former name of [`within_budget`].
-#[deprecated = "use `within_budget`"]
-#[must_use]
-pub fn within_room(response: hyper::Response<Body>) -> hyper::Response<Body> {
-    within_budget(response)
 }
 
 /// Takes the bytes out of a complete body without trailers. Returns `None` for other kinds of

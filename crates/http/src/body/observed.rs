@@ -12,7 +12,6 @@ pub trait BodyObserver: fmt::Debug + Send + Sync + 'static {
 
 impl Body {
     /// Returns a body that passes the size of each chunk to `observer`.
-    #[doc(hidden)]
     #[must_use]
     pub fn observed_by(self, observer: impl BodyObserver) -> Self {
         Self(Kind::Observed(Box::new(self), Box::new(observer)))

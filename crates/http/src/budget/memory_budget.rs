@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// Limits the total bytes that many requests or messages hold. An unused budget grants a permit of
@@ -93,12 +93,6 @@ impl MemoryBudget {
     pub async fn take(&'static self, bytes: usize) -> Permit {
         self.reserve_bytes_or_wait(bytes).await;
         Permit { budget: self, bytes }
-    }
-
-    /// As [`MemoryBudget::take`]. The result is never `None`.
-    #[deprecated(note = "use `take`, which no longer blocks others while it is not polled")]
-    pub async fn take_in_task(&'static self, bytes: usize) -> Option<Permit> {
-        Some(self.take(bytes).await)
     }
 
     /// Like [`MemoryBudget::try_take`], for a budget in an `Arc`.

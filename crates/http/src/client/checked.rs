@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The local and the remote address of a connection.

@@ -29,11 +29,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::checked::{ClusterCheckedConnections, ConnectionAddresses};
 use self::connector::{Alias, Connector};
 pub use self::error::ClientError;
-#[doc(hidden)]
 pub use self::error::{Fault, with_causes};
 pub use self::outgoing::CONTINUE;
 use self::outgoing::OutgoingBody;
-#[doc(hidden)]
 pub use self::shared::SharedPool;
 use super::access::Bearer;
 use super::address::Address;
@@ -112,7 +110,6 @@ impl HttpClient {
 
     /// Like [`HttpClient::with_tls`], but if `alias` maps a node's address to another address, the
     /// client dials that one instead.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_alias(limits: &ClientLimits, tls: Tls, alias: Alias) -> Self {
         let timeout = limits.connect_timeout;
@@ -223,7 +220,6 @@ impl HttpClient {
     }
 
     /// Like [`HttpClient::call`], but the error also says whether a certificate was refused.
-    #[doc(hidden)]
     pub async fn exchange(
         &self,
         to: &Address,
@@ -309,7 +305,6 @@ impl HttpClient {
 
     /// Sends `request` to exactly the address `to`, without redirecting it to a port that several
     /// nodes share. Returns the response as soon as its head arrives. There is no timeout.
-    #[doc(hidden)]
     pub async fn open(
         &self,
         to: &Address,

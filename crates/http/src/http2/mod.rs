@@ -19,7 +19,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioTimer;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::task;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

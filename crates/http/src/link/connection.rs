@@ -8,7 +8,7 @@ use std::net::Shutdown;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_core::types::{FormatVersion, NodeId};
 use socket2::SockRef;
 use tokio::sync::Notify;

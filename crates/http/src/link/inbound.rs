@@ -11,9 +11,9 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
+use parking_lot::Mutex;
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
-use paxosd_core::types::locks::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
@@ -60,7 +60,6 @@ pub trait Deliver: Send + Sync + 'static {
 
     /// Like [`Deliver::deliver`], but each frame is split into its own head and a payload buffer
     /// that other frames may share. This avoids copying the payload.
-    #[doc(hidden)]
     fn deliver_parts(
         &self,
         from: NodeId,

@@ -44,13 +44,11 @@ use paxosd_core::gossip::Admitted;
 use paxosd_core::paxos::machines::LocalMemberTable;
 use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
 use socket2::{SockRef, TcpKeepalive};
-#[doc(hidden)]
 pub use tcp_counters::TcpCounters;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
-#[doc(hidden)]
 pub use trunk::{OutboundConnection, Trunks, damaged_records};
 
 use super::address::Address;
@@ -61,10 +59,6 @@ use super::stream::Stream;
 use crate::Guard;
 
 // Aliases that keep the names of earlier releases working after a rename.
-#[doc(hidden)]
-pub use self::DuplicateDetector as Twins;
-#[doc(hidden)]
-pub use self::DuplicateProcess as Twin;
 
 /// The path of the upgrade request that opens a link.
 pub const PATH: &str = "/peer";
@@ -180,7 +174,6 @@ impl Listed {
     }
 
     /// Restricts links and calls to the `admitted` nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
         Self { admitted, ..self }
@@ -189,7 +182,6 @@ impl Listed {
     /// Makes links to the same address share one connection from `trunks`, if the peer supports
     /// that. A link that opens inside a shared connection bypasses the HTTP server's access check,
     /// so it is checked with the current `Guard` from `guard_receiver` instead.
-    #[doc(hidden)]
     #[must_use]
     pub fn sharing(self, trunks: Arc<Trunks>, guard_receiver: watch::Receiver<Arc<Guard>>) -> Self {
         Self { trunks: Some(trunks), guard_receiver: Some(guard_receiver), ..self }
@@ -198,7 +190,6 @@ impl Listed {
     /// Sets the `number` of this node's machine, which is sent with each call. Callers send their
     /// machine's number too, and are refused if `member_table` shows that their machine was
     /// removed.
-    #[doc(hidden)]
     #[must_use]
     pub fn on_machine(
         self,

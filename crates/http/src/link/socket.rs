@@ -3,7 +3,7 @@
 
 use std::io::{self, IoSlice, Read, Write};
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use rustls::ClientConnection;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;

@@ -30,14 +30,11 @@ use tracing::{debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{add_tls_extensions, drain, too_many_connections_response};
-#[doc(hidden)]
 pub use self::listener::Listener;
 pub(super) use self::quota::ConnectionQuota;
-#[doc(hidden)]
 pub use self::quota::{Claim, QuotaOwner, called_from};
 pub(super) use self::slots::BusyBody;
 use self::slots::ConnectionSlot;
-#[doc(hidden)]
 pub use self::slots::{ConnectionSlots, RESERVED_CONNECTIONS};
 pub(super) use self::socket::ServedSocket;
 use super::body::Body;
@@ -73,7 +70,6 @@ pub trait Service: Send + Sync + 'static {
     /// Returns whether the port accepts HTTP/2 connections. Return `false` to make gRPC clients
     /// move to another server: they keep using any server that accepts HTTP/2, whatever errors it
     /// returns.
-    #[doc(hidden)]
     fn takes_http2(&self) -> bool {
         true
     }
@@ -116,7 +112,6 @@ pub async fn serve<S: Service>(
 /// Like [`serve`], but can share the connections fairly among callers. If `shared` is set, the
 /// service also receives the requests of connections above the limit. It must then call
 /// [`Claim::charge_or_refuse`] for each request that has a [`Claim`] extension.
-#[doc(hidden)]
 pub async fn serve_fairly<S: Service>(
     listener: Listener,
     limits: impl Fn() -> ServerLimits + Send + 'static,

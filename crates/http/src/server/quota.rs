@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 
 use super::any_service::AnyService;
 use super::connection::too_many_connections_response;

@@ -63,14 +63,14 @@ pub struct ListedNode {
 /// list allows any name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedPeers {
-    #[doc(hidden)]
+    /// The allowed common names.
     pub common_names: Vec<String>,
-    #[doc(hidden)]
+    /// The allowed DNS names and IP addresses.
     pub hostnames: Vec<String>,
 }
 
 impl AllowedPeers {
-    #[doc(hidden)]
+    /// Returns whether `certificate` has one of these names.
     #[must_use]
     pub fn include(&self, certificate: &Certificate) -> bool {
         self.allow_common_name(certificate)
@@ -80,7 +80,6 @@ impl AllowedPeers {
 
     /// Explains why `certificate` is not allowed, and what to do about it. Returns `None` if the
     /// certificate is allowed. The text is for the refused caller, so it does not reveal the lists.
-    #[doc(hidden)]
     #[must_use]
     pub fn refusal_of(&self, certificate: &Certificate) -> Option<String> {
         if self.include(certificate) {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -57,7 +57,6 @@ impl Tls {
     /// Sets an address and a host name: connections to the address then verify the peer's
     /// certificate against the host name. This is needed to call a node at its listening address,
     /// which its certificate may not contain.
-    #[doc(hidden)]
     pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
         *self.verified_name_override.lock() = address_and_host;
     }

@@ -112,7 +112,6 @@ impl Expiry {
     }
 
     /// Returns the number of full days left.
-    #[doc(hidden)]
     #[must_use]
     pub fn days(&self) -> u64 {
         self.at_s.saturating_sub(now_s()) / SECONDS_PER_DAY

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::http::uri::Scheme;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_core::types::xxh3::xxh3_64;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -36,12 +36,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 
-#[doc(hidden)]
 pub use self::certificate::descends_from;
 use self::certificate::parse_root_store;
 pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
 pub use self::current::{Outdated, Tls};
-#[doc(hidden)]
 pub use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 pub(super) use self::refusal::is_certificate_error;
@@ -185,14 +183,12 @@ impl Certificates {
 
     /// Like [`Certificates::read`], but allows only these cipher `suites` for TLS 1.2, unless the
     /// list is empty.
-    #[doc(hidden)]
     pub fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::build(pem, suites, false)
     }
 
     /// Like `read_with`, for the separate port on which a node serves only external callers. That
     /// port requests client certificates only if `pem` has CAs for callers.
-    #[doc(hidden)]
     pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::build(pem, suites, true)
     }
@@ -352,7 +348,6 @@ impl Certificates {
 
     /// Returns the request extension for a caller that presented the certificate in the PEM `text`.
     /// This is for tests: it does not verify the certificate.
-    #[doc(hidden)]
     pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
         let presented = Certificate::read(&decode_certificates("", text)?)?;
         Ok(Secured { certificate: Some(self.mark_issuing_ca(presented)) })
@@ -389,7 +384,6 @@ impl Certificates {
     }
 
     /// Returns when each certificate of this node's chain should be replaced.
-    #[doc(hidden)]
     pub fn renewals(&self) -> &[Renewal] {
         self.node_tls.as_ref().map_or(&[], |node| &node.renewals)
     }

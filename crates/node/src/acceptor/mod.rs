@@ -244,7 +244,6 @@ pub fn start(
 impl AcceptorStatus {
     /// Like [`AcceptorState::fault`], but tells a removed or replaced acceptor from one that has
     /// lost its directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         match self.exclusion {

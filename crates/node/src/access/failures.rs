@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_survey::FailingLogins;
 
 /// A series of failed logins ends after this long without a failure.

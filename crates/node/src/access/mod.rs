@@ -16,11 +16,11 @@ mod openings;
 mod passwords;
 mod users;
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use paxosd_core::gossip::Admitted;
-use paxosd_core::types::locks::{Mutex, RwLock};
 use paxosd_http::access::{Tokens, UnlistedPermissions};
 use paxosd_http::tls::{Expiry, Renewal, is_not_valid_yet};
 use paxosd_http::{Bearer, Certificates, Guard, Tls};
@@ -29,14 +29,11 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-#[doc(hidden)]
 pub use self::failures::LoginFailures;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 use self::files::{names_credential_files, read_reusing_certificates};
 pub use self::inspection::Inspection;
-#[doc(hidden)]
 pub use self::openings::guessable_key_file;
-#[doc(hidden)]
 pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 use self::users::UserTableLookups;
 use super::audit::{self, Origin};
@@ -57,7 +54,6 @@ pub struct Access {
     /// The node's own certificates and trusted CAs, if it uses TLS.
     tls: Tls,
     /// The certificates of a separate port for callers.
-    #[doc(hidden)]
     pub callers_tls: Tls,
     /// Why the node has rejected its token, key or certificate files, if it has.
     file_errors: RwLock<FileErrors>,
@@ -65,12 +61,10 @@ pub struct Access {
     refused_calls: Mutex<audit::Refusals>,
     /// Whether the node was started with the setting `api.users`. If so, it checks callers against
     /// the replicated table of users and roles.
-    #[doc(hidden)]
     pub obeys_users: bool,
     /// The API calls that wait until this node's copy of the user table is known to be up to date.
     pub(super) user_table_lookups: UserTableLookups,
     /// Counts wrong passwords for each user.
-    #[doc(hidden)]
     pub login_failures: LoginFailures,
     /// The known ways in which a caller could impersonate a node. `paxosd why` reports them.
     impersonation_risks: watch::Sender<Vec<Opening>>,
@@ -167,7 +161,6 @@ impl Access {
 
     /// Returns the earliest time at which one of this node's certificates is due for renewal, in
     /// seconds since 1970, or 0 without TLS.
-    #[doc(hidden)]
     pub fn certificate_due_s(&self) -> i64 {
         let first = self.certificate_renewals().iter().map(|it| it.due_s).min();
         first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
@@ -191,7 +184,6 @@ impl Access {
 
     /// Records a refused `action` in the audit log. The lines are rate-limited, so nothing is
     /// logged for a caller that was refused too often recently.
-    #[doc(hidden)]
     pub fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
         if let Some(origin) =
             origin.filter(|origin| self.refused_calls().count_and_should_log(origin))
@@ -396,10 +388,6 @@ fn log_access_change(shared: &Shared, text: &str) {
     info!("{text}");
     shared.ring.note("access-changed", None, text.to_owned());
 }
-
-/// The former name of [`Credentials`].
-#[deprecated = "use `Credentials`"]
-pub type Found = Credentials;
 
 #[cfg(test)]
 mod tests {

@@ -50,7 +50,6 @@ pub(super) async fn check_impersonation_risks(shared: &Shared) {
 impl Access {
     /// Returns a warning if both ports trust the same CA, and one of the `users` could therefore
     /// use its certificate to pose as a node.
-    #[doc(hidden)]
     pub fn shared_ca_risk(&self, users: &Table) -> Option<Opening> {
         let [Some(peers), Some(callers)] = self.certificates() else { return None };
         // If callers have no CA, `callers.pem().authorities` holds the certificate chain of their

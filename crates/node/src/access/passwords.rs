@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use bcrypt::{HashParts, Version};
 use bytes::Bytes;
 use paxosd_core::kv::users::TokenHash;
-use paxosd_core::types::locks;
 use paxosd_http::access::hash;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
@@ -61,7 +60,7 @@ pub struct Passwords {
     ///
     /// The user name is part of the digest. Otherwise all unknown users would share one digest, and
     /// a quick refusal would reveal that a name does not exist.
-    refused_login_digests: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
+    refused_login_digests: Arc<parking_lot::Mutex<BTreeSet<TokenHash>>>,
 }
 
 /// One of several queues in which logins wait for their password check.

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use paxosd_core::kv::users::{Fetched, TokenHash};
 use paxosd_core::types::Pass;
-use paxosd_core::types::locks::Mutex;
 use paxosd_http::access::Admission;
 use tokio::sync::{Notify, oneshot};
 
@@ -63,7 +63,6 @@ impl UserTableLookups {
 
 impl Access {
     /// Returns whether a change of the user table can change the permissions of this caller.
-    #[doc(hidden)]
     pub const fn depends_on_users(&self, admission: &Admission) -> bool {
         self.obeys_users && !admission.is_node_or_file_caller && !admission.is_lasting()
     }
@@ -79,7 +78,6 @@ impl Access {
 
     /// Records a use of the caller's login, so that the login is prolonged. Call this for each
     /// further request on a stream.
-    #[doc(hidden)]
     pub fn use_login_of(&self, admission: &Admission) {
         if let Some(token) = admission.login()
             && let Some(users) = &self.guard.borrow().users

@@ -21,7 +21,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Instant;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_survey::top::{CallerRow, Load, PrefixRow, RowKind, Top};
 
 pub use self::meter::{Meter, Phase};

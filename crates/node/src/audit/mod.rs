@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::Method;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_http::{Caller, QuotaOwner};
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
@@ -34,11 +34,15 @@ tokio::task_local! {
 /// The caller, address and route of the call that a task serves.
 #[derive(Debug, Clone)]
 pub struct Origin {
+    /// Who makes the call.
     pub caller: Caller,
     /// Whether the name of `caller` comes from a certificate that no permission check has used.
     pub is_unchecked_name: bool,
+    /// The caller's address, if it is known.
     pub address: Option<IpAddr>,
+    /// The HTTP method of the call.
     pub method: Method,
+    /// The name of the route.
     pub route: &'static str,
     /// The key or other object that the call concerns, for the audit line. The inner `Option` is
     /// set once a handler has named the object. The outer `Option` is `None` if no audit line could
@@ -117,6 +121,7 @@ pub struct Line {
     action: &'static str,
     /// Further text that describes the action, such as the keys that it writes.
     detail: Option<String>,
+    /// The word for how the action has ended.
     pub outcome: &'static str,
     /// The revision that the action has written.
     revision: Option<u64>,

@@ -81,7 +81,6 @@ impl KvClient {
     }
 
     /// Like [`change`](Self::change), but checks the permissions of `caller`.
-    #[doc(hidden)]
     pub fn change_for(
         &self,
         caller: &Admission,
@@ -96,7 +95,6 @@ impl KvClient {
     ///
     /// A refused transaction is sent again if that can help: with higher size limits, without the
     /// optional parts of `wanted`, or with the caller's refreshed permissions.
-    #[doc(hidden)]
     pub async fn change_with(
         &self,
         caller: &Admission,
@@ -170,7 +168,6 @@ impl KvClient {
     /// Returns the outcome of the original write with an idempotency key. `refused` is a later
     /// write that has failed with [`CallError::KeyReused`] because it used the same key. Returns
     /// `None` with older learners, which do not report that outcome.
-    #[doc(hidden)]
     pub async fn first_outcome(&self, refused: CommandId) -> Option<Receipt> {
         let result = self.gateway.ask(|reply| Call::Request(refused, reply)).await?.ok()??;
         let RequestResult::WithReceipt(first, _) = RequestResult::decode(result.keys).ok()? else {

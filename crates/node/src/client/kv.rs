@@ -68,14 +68,12 @@ impl KvClient {
 
     /// Returns a client whose calls wait for a leader, instead of failing at once, if this node was
     /// cut off from the leader only recently.
-    #[doc(hidden)]
     #[must_use]
     pub fn patient(self) -> Self {
         Self { waits_for_leader: true, ..self }
     }
 
     /// Returns the permissions of `caller`, for use during one request.
-    #[doc(hidden)]
     #[must_use]
     pub fn permissions<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
         let mut permissions = Permissions::of(&self.shared, caller);
@@ -85,34 +83,29 @@ impl KvClient {
 
     /// Waits until this node's copy of the user table is up to date. See
     /// [`confirm_users`](super::confirm_users).
-    #[doc(hidden)]
     pub async fn confirm_users(&self) -> Result<(), CallError> {
         let options = (None, self.shared.client_timeout());
         confirm_users_patiently(&self.shared, options, self.waits_for_leader).await
     }
 
     /// Returns whether this node has lost contact with the leader. See [`Shared::is_cut_off`].
-    #[doc(hidden)]
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.shared.is_cut_off()
     }
 
     /// Completes when this node has lost contact with the leader. See [`Shared::until_cut_off`].
-    #[doc(hidden)]
     pub fn until_cut_off(&self) -> impl Future<Output = ()> {
         self.shared.until_cut_off()
     }
 
     /// Awaits `read`. Returns `None` if this node has lost contact with the leader and `read` does
     /// not finish soon. See [`Shared::unless_cut_off`].
-    #[doc(hidden)]
     pub fn unless_cut_off<F: Future>(&self, read: F) -> impl Future<Output = Option<F::Output>> {
         self.shared.unless_cut_off(read)
     }
 
     /// 64 random bits, for the id of a lease.
-    #[doc(hidden)]
     #[must_use]
     pub fn random_u64(&self) -> u64 {
         self.shared.random_u64()
@@ -136,7 +129,6 @@ impl KvClient {
     }
 
     /// Like [`look_up`](Self::look_up), but checks the permissions of `caller`.
-    #[doc(hidden)]
     pub async fn look_up_for(
         &self,
         caller: &Admission,
@@ -291,19 +283,13 @@ impl KvClient {
             .map(decode_lookup_result)
     }
 
-    /// Streams the keys as a snapshot file that etcd can restore. The file includes every change
-    /// that was confirmed before the call.
+    /// Streams the keys as a snapshot file that etcd can restore. If `is_linearizable` is set, the
+    /// file includes every change that was confirmed before the call.
     ///
     /// # Errors
-    /// When no learner begins the file in time.
-    pub async fn saved_keys(&self) -> Result<Response<Body>, CallError> {
-        self.saved_keys_for(&Admission::of_node(), true).await
-    }
-
-    /// Like [`saved_keys`](Self::saved_keys), but fails if the file would contain password hashes
-    /// that `caller` may not read.
-    #[doc(hidden)]
-    pub async fn saved_keys_for(
+    /// When no learner begins the file in time, or the file would contain password hashes that
+    /// `caller` may not read.
+    pub async fn saved_keys(
         &self,
         caller: &Admission,
         is_linearizable: bool,

@@ -55,7 +55,6 @@ impl From<SearchFailure<()>> for UseHttp {
 }
 
 /// A read whose response is probably short enough for the link to a learner.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum ShortRead<'a> {
     /// A read of a few values of the list.
@@ -80,7 +79,6 @@ impl LearnerClient {
     }
 
     /// Returns how long a read waits for a learner before it also asks the next one.
-    #[doc(hidden)]
     #[must_use]
     pub fn hedge_delay(&self, is_linearizable: bool) -> Duration {
         self.shared.read_times.hedge_delay(is_linearizable)
@@ -92,7 +90,6 @@ impl LearnerClient {
     ///
     /// # Errors
     /// When `path` fails, no learner responds, or this node has lost contact with the leader.
-    #[doc(hidden)]
     pub async fn read_short_or_forward<P: Future<Output = Result<String, CallError>>>(
         &self,
         short: ShortRead<'_>,
@@ -137,46 +134,6 @@ impl LearnerClient {
         search_learners(&self.shared, read, ask).await.unwrap_or_else(last_refusal_or_error)
     }
 
-    /// Reads a few values over the link to the fastest learner.
-    ///
-    /// # Errors
-    /// When that learner does not reply soon, or serves this read only over HTTP.
-    pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
-        let ask = |attempt: Attempt| async move {
-            let body = self.send_reading_over_link::<()>(attempt, reading).await?;
-            Ok(((attempt.learner, body), None))
-        };
-        let read = self.read_only_over_link(reading.linearizable, timeout);
-        Ok(search_learners(&self.shared, read, ask).await?)
-    }
-
-    /// Sends `lookup`, whose encoding is `encoded`, over the link to the fastest learner.
-    ///
-    /// # Errors
-    /// When that learner does not reply soon, or serves this lookup only over HTTP.
-    pub async fn look_up_over_link(
-        &self,
-        lookup: &Lookup,
-        encoded: Bytes,
-        linearizable: bool,
-        timeout: Duration,
-    ) -> OverLink {
-        let encoded = &encoded;
-        let ask = |attempt: Attempt| async move {
-            let body =
-                self.send_lookup_over_link::<()>(attempt, lookup, encoded, linearizable).await?;
-            Ok(((attempt.learner, body), None))
-        };
-        let read = self.read_only_over_link(linearizable, timeout);
-        Ok(search_learners(&self.shared, read, ask).await?)
-    }
-
-    /// Returns the options for a read that ends early enough to be repeated over HTTP.
-    fn read_only_over_link(&self, is_linearizable: bool, timeout: Duration) -> Read {
-        let timeout = self.hedge_delay(is_linearizable).min(timeout / 2);
-        Read::new(&[Route::Link], is_linearizable, timeout)
-    }
-
     /// Forwards `GET path` to one learner after another. Returns the first response whose status is
     /// not 410, 429 or 503, or else the last response, together with the learner that sent it.
     ///
@@ -198,7 +155,6 @@ impl LearnerClient {
     ///
     /// # Errors
     /// When no learner responds.
-    #[doc(hidden)]
     pub async fn open_stream(
         &self,
         path: &str,
@@ -245,14 +201,12 @@ impl LearnerClient {
 
     /// Returns the cluster's current format version, as a healthy learner reports it, or `None` if
     /// no learner responds soon.
-    #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
         let health: Value = self.get_json("/health", 2 * self.hedge_delay(false)).await?;
         health.get("format_version")?.as_u64()?.try_into().ok()
     }
 
     /// The learner of this process, if it has one.
-    #[doc(hidden)]
     #[must_use]
     pub fn local(&self) -> Option<(LearnerId, LocalLearner)> {
         let (id, handle) = self.shared.neighbours.learner()?;
@@ -293,7 +247,6 @@ impl LearnerClient {
 
     /// Returns the JSON with which any learner answers a `GET` of `path`, or `None` if no learner
     /// does so within `timeout`.
-    #[doc(hidden)]
     pub async fn get_json<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Option<T> {
         let reply = tokio::time::timeout(timeout, self.get_from_any_learner(path, timeout)).await;
         serde_json::from_slice(&reply.ok()?.ok()?.body).ok()

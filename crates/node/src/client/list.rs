@@ -84,14 +84,12 @@ impl ListClient {
     }
 
     /// Returns the permissions of `caller`, for use during one request.
-    #[doc(hidden)]
     #[must_use]
     pub fn permissions<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
         Permissions::of(&self.shared, caller)
     }
 
     /// Begins to measure the append of `values` for the API call that this task serves.
-    #[doc(hidden)]
     #[must_use]
     pub fn meter(&self, values: &[Bytes]) -> Meter<'_> {
         let mut meter = Meter::begin(&self.shared, Phase::Consensus);
@@ -100,7 +98,6 @@ impl ListClient {
     }
 
     /// Returns whether authentication is enabled, according to this node's copy of the user table.
-    #[doc(hidden)]
     #[must_use]
     pub fn are_users_enabled(&self) -> bool {
         self.shared.access.guard().are_users_enabled()
@@ -109,7 +106,6 @@ impl ListClient {
     /// If this node has just started, waits until it has fetched the user table. Only then does the
     /// node know whether writes must carry a proof of their caller's permissions. Call this before
     /// a write that would not be retried after a refusal.
-    #[doc(hidden)]
     pub async fn await_users(&self) {
         if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
             confirm_users(&self.shared, None, self.shared.client_timeout()).await.ok();
@@ -136,7 +132,6 @@ impl ListClient {
     /// Like [`submit`](Self::submit), but the write carries `pass`: the proof that this node has
     /// checked the caller's permissions. Learners refuse the write if those permissions were
     /// revoked since.
-    #[doc(hidden)]
     pub async fn submit_with(
         &self,
         pass: Option<Pass>,
@@ -237,7 +232,6 @@ impl ListClient {
 
     /// Like [`responses`](Self::responses), but the values are in their stored form, which includes
     /// their names.
-    #[doc(hidden)]
     #[must_use]
     pub fn responses_with_names(&self) -> Vec<Response> {
         crate::gateway::responses_with_names(&self.shared)

@@ -37,7 +37,6 @@ impl LocalLearner {
     ///
     /// # Errors
     /// When the learner does not serve reads.
-    #[doc(hidden)]
     pub async fn estimate_list_sizes(&self, prefix: &str) -> Result<Vec<PrefixRow>, CallError> {
         let list = self.list_state()?;
         let learner = self.serving()?;

@@ -1,10 +1,11 @@
 //! Reads from the learner of this node, and refuses reads while that learner must not serve.
 
 use std::ops::Range;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
@@ -48,7 +49,6 @@ impl LocalLearner {
     }
 
     /// Locks the report on the health of the learner's files.
-    #[doc(hidden)]
     pub fn disk_report(&self) -> MutexGuard<'_, FileReport> {
         self.shared.disk.report()
     }
@@ -105,7 +105,6 @@ impl LocalLearner {
 
     /// Returns the digest of the cluster's first epoch. It identifies the history of the list of
     /// values, and changes when the cluster is restored from a backup.
-    #[doc(hidden)]
     #[must_use]
     pub fn history(&self) -> Option<paxosd_core::types::EpochDigest> {
         self.shared.cluster.founded()
@@ -113,7 +112,6 @@ impl LocalLearner {
 
     /// Returns the range of unused indices around `index`, or `None` if `index` is in no such gap.
     /// A restore from a backup creates a gap by skipping indices.
-    #[doc(hidden)]
     #[must_use]
     pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
         let gaps = self.handle.gaps.borrow();
@@ -129,18 +127,6 @@ impl LocalLearner {
         Some(gap)
     }
 
-    /// Checks that the values from index `from` on are still kept.
-    ///
-    /// # Errors
-    /// When that value is deleted, or the node stops.
-    pub async fn check_kept(&self, from: Index) -> Result<(), CallError> {
-        let plan = self.handle.ask(|reply| Call::Find(from, from.next(), reply)).await;
-        match plan.ok_or(CallError::Stopping)?.place {
-            ValueSource::Deleted(oldest) => Err(CallError::Deleted { from, oldest }),
-            ValueSource::Memory(_) | ValueSource::Disk(..) => Ok(()),
-        }
-    }
-
     /// Returns the next piece of a long response body. `text` holds the progress of the response,
     /// and renders its values.
     ///
@@ -152,20 +138,17 @@ impl LocalLearner {
     }
 
     /// Returns which values the learner has.
-    #[doc(hidden)]
     pub fn list_state(&self) -> Result<ListState, CallError> {
         self.serving()?.list_state(&self.shared).ok_or(CallError::NotCaughtUp)
     }
 
     /// Returns how many values this learner keeps, and the size of its log.
-    #[doc(hidden)]
     #[must_use]
     pub fn list_size(&self) -> ListSize {
         self.handle.list_size()
     }
 
     /// Returns the value at `index`, which must be delivered, with an empty text.
-    #[doc(hidden)]
     pub async fn details_at(&self, index: Index, timeout: Duration) -> Result<ValueAt, CallError> {
         let stored = self.with_timeout(timeout, self.serving()?.stored_value_at(index)).await?;
         Ok(ValueAt { value: Bytes::new(), ..stored.map_err(error_for_missing_values)? })
@@ -173,14 +156,12 @@ impl LocalLearner {
 
     /// Returns an index from `from` on, such that all events between the two are older than
     /// `since_ms`.
-    #[doc(hidden)]
     pub async fn skip_older(&self, from: Index, since_ms: u64) -> Result<Index, CallError> {
         self.serving()?.skip_older(from, since_ms).await.ok_or(CallError::Stopping)
     }
 
     /// Returns the newest selected events in `range`, whose values must be delivered. The result
     /// may be empty, but it passes at least one value.
-    #[doc(hidden)]
     pub async fn earlier_events(
         &self,
         selection: &Selection,
@@ -201,7 +182,6 @@ impl LocalLearner {
 
     /// Like [`newest`](Self::newest), but the values are in their stored form, which includes their
     /// names.
-    #[doc(hidden)]
     pub async fn newest_with_names(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
         let search = self.handle.newest_with_names(wanted);
         let values = self.with_timeout(self.shared.client_timeout(), search).await?;

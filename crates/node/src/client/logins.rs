@@ -12,7 +12,6 @@ use super::{CallError, KvClient};
 impl KvClient {
     /// Writes a new login with `token` into the replicated log. `generation` identifies the user
     /// together with its current password.
-    #[doc(hidden)]
     pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
         let login = Login::new(token, generation, self.login_lifetime().end_after(now_ms));
@@ -22,7 +21,6 @@ impl KvClient {
 
     /// Starts the task that extends the lifetime of logins that are in use. It runs until the node
     /// stops.
-    #[doc(hidden)]
     pub fn start_prolonging(self) {
         let shared = self.shared.clone();
         shared.tracker.spawn(shared.stop.clone().run_until_cancelled_owned(async move {

@@ -13,7 +13,6 @@
 mod changes;
 mod comparisons;
 mod error;
-#[doc(hidden)]
 pub mod etcd_error;
 mod kv;
 mod learners;
@@ -23,7 +22,6 @@ mod local;
 mod logins;
 mod messages;
 mod permissions;
-#[doc(hidden)]
 pub mod problem;
 mod ranges;
 mod responses;
@@ -36,35 +34,24 @@ mod users;
 mod watches;
 
 pub use self::changes::Changed;
-#[doc(hidden)]
 pub use self::changes::WantedExtras;
 pub(crate) use self::comparisons::start_comparing_learners;
 pub use self::error::{CallError, Rejection};
 pub use self::kv::KvClient;
-#[doc(hidden)]
 pub use self::kv::reason;
-#[doc(hidden)]
 pub use self::learners::ShortRead;
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
-#[doc(hidden)]
 pub use self::list::Described;
 pub use self::list::{Delivery, ListClient, Settled, Submitted};
 pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
-#[doc(hidden)]
 pub use self::messages::{permit_for, send_message};
-#[doc(hidden)]
 pub use self::permissions::Permissions;
-#[doc(hidden)]
 pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
-#[doc(hidden)]
 pub use self::sizes::node_call_bytes_max;
-#[doc(hidden)]
 pub use self::summary::StoreSummary;
 pub(super) use self::users::start_fetching_user_table;
-#[doc(hidden)]
 pub use self::users::{confirm_users, confirm_users_patiently, log_demands_users};
 pub use self::watches::Feed;
 pub(crate) use self::watches::Shares;
-#[doc(hidden)]
 pub use self::watches::{Batch, Receipt, Revisions, WatchStream};

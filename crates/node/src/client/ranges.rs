@@ -102,7 +102,6 @@ impl Parts {
     }
 
     /// Returns whether `begin` has already started the last part of the result.
-    #[doc(hidden)]
     pub const fn has_begun_all(&self) -> bool {
         self.cursor.has_begun_all()
     }
@@ -213,7 +212,6 @@ impl KvClient {
     }
 
     /// Like [`range`](Self::range), but checks the permissions of `caller`.
-    #[doc(hidden)]
     pub async fn range_for(
         &self,
         caller: &Admission,

@@ -42,22 +42,12 @@ impl LocalLearner {
     /// Serves a client node's range read, omitting the first `skipped` parts. The first message of
     /// the body contains the totals or a refusal, and each further message one part.
     ///
+    /// The range may come with a pass: the proof that the caller's permissions were checked. The
+    /// store refuses the read if they were revoked since.
+    ///
     /// # Errors
     /// When the learner does not serve it within `timeout`.
     pub async fn serve_range(
-        &self,
-        range: Range,
-        skipped: u64,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<Response<Body>, CallError> {
-        self.serve_range_for((None, range), skipped, is_linearizable, timeout).await
-    }
-
-    /// Like [`serve_range`](Self::serve_range), but the range comes with a pass: the proof that the
-    /// caller's permissions were checked. The store refuses the read if they were revoked since.
-    #[doc(hidden)]
-    pub async fn serve_range_for(
         &self,
         range: (Option<Pass>, Range),
         skipped: u64,

@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxosd_core::kv::{Request, Writer};
 use paxosd_core::types::FormatVersion;
-use paxosd_core::types::locks::Mutex;
 use tokio::time::Instant;
 
 use super::KvClient;
@@ -89,10 +89,10 @@ impl KvClient {
         false
     }
 
-    /// Returns whether this node's setting or an older peer would keep the format version from
-    /// rising far enough. The version may have risen earlier all the same.
+    /// Returns whether this node's setting would keep the format version from rising far enough.
+    /// The version may have risen earlier all the same.
     fn sees_held_format(&self) -> bool {
         let allowed = self.shared.config().cluster.format_max;
-        allowed < u64::from(FormatVersion::AUTHORS.get()) || self.shared.links.has_old_peers()
+        allowed < u64::from(FormatVersion::AUTHORS.get())
     }
 }

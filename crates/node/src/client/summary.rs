@@ -30,7 +30,6 @@ pub struct StoreSummary {
 
 impl LocalLearner {
     /// Returns this learner's summary, or `None` until it has a key-value store.
-    #[doc(hidden)]
     pub async fn summary(&self) -> Option<StoreSummary> {
         let status = self.handle.ask(Call::Status).await?;
         Some(StoreSummary {
@@ -44,7 +43,6 @@ impl LocalLearner {
 
 impl KvClient {
     /// Returns the summary of the nearest learner that responds in time.
-    #[doc(hidden)]
     pub async fn summary(&self) -> Option<StoreSummary> {
         if let Some((_, learner)) = self.learners.local()
             && let Ok(Some(summary)) = timeout(SUMMARY_TIMEOUT / 2, learner.summary()).await

@@ -9,11 +9,10 @@ mod probe;
 mod scrub;
 mod space;
 
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_storage::{Directory, DiskError, Identity, clear_if_unused, is_full};
 use paxosd_survey::files::FileReport;
 use tokio::sync::Notify;

@@ -144,7 +144,6 @@ pub struct Response {
 
 /// Returns the newest delivered values that were written through this node, oldest first. They are
 /// in their stored form, which includes their names.
-#[doc(hidden)]
 #[must_use]
 pub fn responses_with_names(shared: &Shared) -> Vec<Response> {
     shared.responses.lock().all()

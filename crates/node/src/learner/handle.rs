@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use paxosd_core::backup::archive::Head;
 use paxosd_core::kv::{Lookup, PageCounts, Store};
 use paxosd_core::paxos::codec::snapshot::Snapshot;
@@ -12,7 +13,6 @@ use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, ValueFile};
 use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::resume::ListState;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use paxosd_core::watch::{ChannelId, ToHub};
 use paxosd_storage::{Contents, Reader, Snapshots};
@@ -83,17 +83,13 @@ pub enum Call {
 #[derive(Debug)]
 pub struct Start {
     /// The point at which the log begins. All earlier slots are deleted.
-    #[doc(hidden)]
     pub deleted: Cut,
     /// The positions of the slots in the files.
-    #[doc(hidden)]
     pub marks: Marks,
     /// The snapshots on disk, including the snapshot at which the log begins.
-    #[doc(hidden)]
     pub snapshots: Snapshots,
     /// The value files. When old slots are deleted from the log, the values that those slots
     /// appended to the replicated list are kept in these files.
-    #[doc(hidden)]
     pub volumes: Arc<[ValueFile]>,
 }
 
@@ -144,10 +140,8 @@ pub struct LearnerHandle {
     pub(super) caught_up: watch::Receiver<bool>,
     /// Whether the learner is stuck: it needs slots that the acceptors have trimmed, and no other
     /// learner sends them.
-    #[doc(hidden)]
     pub stranded: watch::Receiver<bool>,
     /// Whether authentication is enabled, according to the learner's log.
-    #[doc(hidden)]
     pub demands_users: watch::Receiver<bool>,
     /// Whether the learner is loading a snapshot or reloading its own state.
     pub(super) loading: watch::Receiver<bool>,
@@ -157,10 +151,8 @@ pub struct LearnerHandle {
     pub(super) log_search_permit: Arc<Semaphore>,
     /// Limits how many responses read the log at the same time, because each needs megabytes of
     /// memory.
-    #[doc(hidden)]
     pub reading: Arc<Semaphore>,
     /// Limits how many watches this learner serves for client nodes that run an older release.
-    #[doc(hidden)]
     pub watches: Arc<Semaphore>,
     /// For recent paginated range reads, caches how many keys remain after the page. The next page
     /// then need not count them again. Locked only to get or insert one entry.
@@ -168,7 +160,6 @@ pub struct LearnerHandle {
     /// The index of event names.
     pub(super) names: Arc<NameIndex>,
     /// Allows one backup at a time.
-    #[doc(hidden)]
     pub backups: Arc<Semaphore>,
 }
 
@@ -195,7 +186,6 @@ impl LearnerHandle {
     }
 
     /// Returns how many values this learner keeps, and the size of its log.
-    #[doc(hidden)]
     #[must_use]
     pub fn list_size(&self) -> ListSize {
         let last = *self.delivered.borrow();
@@ -208,7 +198,6 @@ impl LearnerHandle {
 
     /// Returns how many values were ever appended through `last`. Unlike that index, the number
     /// leaves out the indices that restores have skipped.
-    #[doc(hidden)]
     #[must_use]
     pub fn values_through(&self, last: Index) -> u64 {
         self.gaps.borrow().values_between(Index::ZERO, last)
@@ -216,7 +205,6 @@ impl LearnerHandle {
 
     /// Passes a client node's messages to the hub, which serves this learner's watches. Returns
     /// `None` if the node is stopping.
-    #[doc(hidden)]
     pub async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
         self.inbox.send(Input::Call(Call::ToHub(channel, messages))).await.ok()
     }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::log_file::{
     Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
 };
 use paxosd_core::paxos::message::ToLearner;
+use paxosd_core::types::NewerFormat;
 use paxosd_core::types::{Epoch, Slot};
-use paxosd_core::types::{NewerFormat, locks::Mutex};
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
 use paxosd_storage::{Directory, Segments};
 use tokio::sync::{Notify, mpsc, oneshot};

@@ -56,7 +56,6 @@ use tokio::sync::{Semaphore, mpsc};
 use tracing::{error, info};
 
 use self::catching_up::CatchUpMarker;
-#[doc(hidden)]
 pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, ReopenReason};
@@ -65,7 +64,6 @@ use self::names::NameIndex;
 use self::published::PublishedState;
 pub(crate) use self::read::without_names;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
-#[doc(hidden)]
 pub use self::read::{EarlierEvents, KeyField, Selection};
 use self::read::{PendingReadReplies, Tail};
 use self::reads::WaitingRead;
@@ -573,15 +571,3 @@ impl Task {
         CATCH_UP_MESSAGE_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
     }
 }
-
-/// The former name of [`ValueSource`].
-#[deprecated = "use `ValueSource`"]
-pub type Place = ValueSource;
-
-/// The former name of [`PieceBudget`].
-#[deprecated = "use `PieceBudget`"]
-pub type Room = PieceBudget;
-
-/// The former name of [`FoundCommand`].
-#[deprecated = "use `FoundCommand`"]
-pub type Found = FoundCommand;

@@ -30,10 +30,8 @@ pub(super) const CHANGES_PER_TURN: usize = 10_000;
 #[derive(Debug)]
 pub struct HubChannel {
     /// The channel's id, for [`Call::ToHub`](super::Call::ToHub).
-    #[doc(hidden)]
     pub id: ChannelId,
     /// The messages that the hub sends to the client node, in batches.
-    #[doc(hidden)]
     pub messages: mpsc::Receiver<Vec<FromHub>>,
 }
 

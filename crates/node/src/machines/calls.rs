@@ -28,6 +28,7 @@ const HTTP_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "CallRequestJson", into = "CallRequestJson")]
 pub struct CallRequest {
+    /// The change, or the request to read the table.
     pub call: MemberCall,
     /// Whether an earlier leader may already have proposed the change. `Some` only if a node
     /// forwards the call to the leader.
@@ -50,7 +51,9 @@ struct CallRequestJson {
 /// The response to a [`CallRequest`]. [`CallOutcome`] explains its fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallResponse {
+    /// The resulting epoch, or why the call was refused.
     pub result: Result<Option<TableEpoch>, CallRefusal>,
+    /// Whether the change may already have been proposed.
     pub has_begun: bool,
 }
 

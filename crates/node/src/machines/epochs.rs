@@ -18,6 +18,7 @@ use crate::Shared;
 /// The path at which a proposer exchanges a [`KnownEpoch`].
 pub const PATH: &str = "/members/epoch";
 
+/// What one machine knows about the members.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KnownEpoch {
     /// The machine's newest epoch, or `None` while it knows no table of machines.

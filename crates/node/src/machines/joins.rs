@@ -47,8 +47,10 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// all names.
 pub const NAME_BYTES_MAX: usize = 255;
 
+/// A machine's request to join the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
+    /// The address at which the members can reach the machine.
     pub address: PeerAddress,
     /// The machine's number, if its configuration file or its data determine one.
     pub number: Option<u64>,
@@ -59,6 +61,7 @@ pub struct JoinRequest {
     pub secret: String,
 }
 
+/// The response to a [`JoinRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "verdict", content = "detail")]
 pub enum JoinResponse {
@@ -73,9 +76,11 @@ pub enum JoinResponse {
     NotNow(String),
 }
 
+/// The body with which a member sends the nodes' keys to a joining machine.
 #[derive(Serialize, Deserialize)]
 #[expect(missing_debug_implementations, reason = "it holds secrets")]
 pub struct KeyDelivery {
+    /// The secret of the [`JoinRequest`].
     pub secret: String,
     /// The contents of the file with the secret keys by which the nodes authenticate each other.
     pub keys: String,

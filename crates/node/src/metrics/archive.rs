@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use paxosd_core::types::Slot;
-use paxosd_core::types::locks::Mutex;
 use paxosd_storage::replace_file;
 use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
@@ -67,7 +67,6 @@ impl ArchiveMetrics {
     /// Writes an initial progress report of an archiver into `dir`, the directory of a learner that
     /// was just restored from an archive. The report says that the archive is complete as of
     /// `now_ms`. If no archiver starts afterwards, this report grows old, so operators notice.
-    #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
         metrics.load_and_persist_in(dir);
@@ -77,7 +76,7 @@ impl ArchiveMetrics {
 
     /// Saves the reports to the file, unless another thread is already doing so. Blocks.
     pub fn save(&self) {
-        let Ok(file) = self.file.try_lock() else { return };
+        let Some(file) = self.file.try_lock() else { return };
         // Do not recreate a data directory that has been deleted.
         let Some(file) = file.as_ref().filter(|path| path.with_file_name("").is_dir()) else {
             return;
@@ -110,7 +109,6 @@ impl ArchiveMetrics {
 
     /// Discards all progress reports that archivers have sent so far, and ignores them if they are
     /// gossiped again. An archiver that is still running will send a new report.
-    #[doc(hidden)]
     pub fn retire(&self, now_ms: u64) {
         let [complete_ms, ..] = self.summary();
         self.discard_reports_through(now_ms.max(complete_ms));

@@ -10,7 +10,6 @@ use super::{CERTIFICATE_EXPIRY_METRIC, DurationHistogram, Metrics};
 impl Metrics {
     /// Returns the few metrics that a survey, which collects the status of all nodes, needs from
     /// this node.
-    #[doc(hidden)]
     #[must_use]
     pub fn measured(&self) -> Measured {
         let histogram = |durations: &DurationHistogram| durations.cumulative_buckets().into();

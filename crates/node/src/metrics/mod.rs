@@ -34,24 +34,16 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-#[doc(hidden)]
 pub use self::archive::ArchiveMetrics;
-#[doc(hidden)]
 pub use self::capacity::CapacityGauges;
 use self::controller::ControllerMetrics;
 use self::durations::{DurationHistogram, LastSyncs};
-#[doc(hidden)]
 pub use self::etcd::etcd_text;
-#[doc(hidden)]
 pub use self::files::FileMetrics;
-#[doc(hidden)]
 pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
-#[doc(hidden)]
 pub use self::handovers::HandoverMetrics;
 use self::name_index::NameIndexGauges;
-#[doc(hidden)]
 pub use self::network::RoundTrips;
-#[doc(hidden)]
 pub use self::slowness::SlownessGauges;
 pub(crate) use self::traffic::Traffic;
 pub use self::watches::WatchMetrics;
@@ -197,7 +189,6 @@ pub struct Gauges {
     pub certificate_ends: Gauge,
     /// The earliest time at which one of this node's certificates is due for renewal, in seconds
     /// since 1970; 0 without TLS.
-    #[doc(hidden)]
     pub certificate_due: Gauge,
     /// Whether this node has rejected its token, key or certificate files: 1 or 0.
     pub credentials_refused: Gauge,
@@ -205,25 +196,19 @@ pub struct Gauges {
     pub cut_off: Gauge,
     /// Whether this node's machine refuses all callers: 1 or 0. It does so if it was removed from
     /// the cluster, or is alone although another cluster may claim it.
-    #[doc(hidden)]
     pub refuses_callers: Gauge,
     /// How many nodes this node reaches only through a relay.
     pub detours: Gauge<u64, AtomicU64>,
     /// The highest usage, in percent, among the limits on connections and on the memory for
     /// watches.
-    #[doc(hidden)]
     pub limit_used: Gauge<u64, AtomicU64>,
     /// How many users this node's copy of the user table has.
-    #[doc(hidden)]
     pub users: Gauge<u64, AtomicU64>,
     /// The version of this node's copy of the user table.
-    #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
     /// The format version in force, as far as this node knows. It is 0 on a client node.
-    #[doc(hidden)]
     pub format_version: Gauge<u64, AtomicU64>,
     /// The setting `cluster.format_max`.
-    #[doc(hidden)]
     pub format_version_allowed: Gauge<u64, AtomicU64>,
     /// How many processes are refused because they claim the id of an existing node.
     duplicate_processes: Gauge,
@@ -403,7 +388,7 @@ impl Metrics {
         }
     }
 
-    #[doc(hidden)]
+    /// Returns the measured round trips to other nodes.
     #[must_use]
     pub const fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
@@ -412,21 +397,18 @@ impl Metrics {
     /// How long the writes that this node has forwarded to the leader are expected to take. `None`
     /// unless further writes are queued behind them. The value is updated whenever the gateway,
     /// which forwards the writes, reports its status.
-    #[doc(hidden)]
     #[must_use]
     pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {
         &self.write_backlog_duration
     }
 
     /// Returns how long a disk sync currently takes.
-    #[doc(hidden)]
     #[must_use]
     pub fn sync_time(&self) -> Duration {
         self.last_syncs.estimated_sync_duration()
     }
 
     /// Returns the median time of the recent disk syncs, or zero if there were too few.
-    #[doc(hidden)]
     #[must_use]
     pub fn recent_sync_time(&self) -> Duration {
         self.last_syncs.recent_median()
@@ -441,25 +423,25 @@ impl Metrics {
         self.last_syncs.observe_probe(took);
     }
 
-    #[doc(hidden)]
+    /// Returns the gauges of stalls and packet loss.
     #[must_use]
     pub const fn slowness(&self) -> &SlownessGauges {
         &self.slowness
     }
 
-    #[doc(hidden)]
+    /// Returns the metrics of handovers of the leadership.
     #[must_use]
     pub const fn handovers(&self) -> &HandoverMetrics {
         &self.handovers
     }
 
-    #[doc(hidden)]
+    /// Returns the metrics of gRPC calls.
     #[must_use]
     pub const fn grpc(&self) -> &GrpcMetrics {
         &self.grpc
     }
 
-    #[doc(hidden)]
+    /// Returns the metrics of the archives.
     #[must_use]
     pub const fn archive(&self) -> &ArchiveMetrics {
         &self.archive
@@ -555,14 +537,12 @@ impl Metrics {
     }
 
     /// The gauges of the store, the disk and the memory.
-    #[doc(hidden)]
     #[must_use]
     pub const fn capacity(&self) -> &CapacityGauges {
         &self.capacity
     }
 
     /// The metrics of damaged files.
-    #[doc(hidden)]
     #[must_use]
     pub const fn files(&self) -> &FileMetrics {
         &self.files

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_core::types::{NodeId, Role};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxosd_core::reads::{Candidate, Ranking, in_order};
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{LearnerId, Role};
 use tokio::sync::Notify;
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::Envelope;
 use paxosd_core::paxos::relays::{Hops, RelayRouter};
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Instant, NodeId};
 use tracing::{info, warn};
 

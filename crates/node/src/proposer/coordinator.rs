@@ -103,14 +103,12 @@ async fn feed_coordinator(
 /// Each of these functions returns `None` if the node is stopping.
 impl ProposerHandle {
     /// Returns the changes that the configuration file asks for.
-    #[doc(hidden)]
     pub async fn coordinator_status(&self, gossip: &GossipHandle) -> Option<CoordinatorStatus> {
         self.observe(gossip).await?;
         self.ask_coordinator(CoordinatorInput::Status).await
     }
 
     /// Runs an operator's `request` until it has ended, at most for `timeout`.
-    #[doc(hidden)]
     pub async fn run_request(
         &self,
         gossip: &GossipHandle,
@@ -122,7 +120,6 @@ impl ProposerHandle {
     }
 
     /// Decides a call that another node has sent here, because it takes this node for the leader.
-    #[doc(hidden)]
     pub async fn decide_call(
         &self,
         gossip: &GossipHandle,

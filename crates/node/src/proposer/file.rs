@@ -18,7 +18,6 @@ const EVENT_KIND: &str = "file-members";
 
 /// Returns the change that this proposer's configuration file requests, and that the cluster has
 /// not applied yet.
-#[doc(hidden)]
 #[must_use]
 pub fn pending_edit(shared: &Shared, status: &CoordinatorStatus) -> Option<PendingEdit> {
     let of_members = status.file_plan.as_ref().and_then(|plan| shown(shared, plan));

@@ -3,7 +3,6 @@
 
 mod coordinator;
 pub mod file;
-#[doc(hidden)]
 pub mod format;
 mod round_trips;
 
@@ -24,7 +23,6 @@ use paxosd_core::types::{
 use tokio::sync::{mpsc, oneshot};
 
 use self::coordinator::CoordinatorHost;
-#[doc(hidden)]
 pub use self::coordinator::CoordinatorInput;
 use self::file::Edits;
 use super::Shared;
@@ -53,7 +51,6 @@ pub enum Call {
     /// Hands over leadership before the node stops. The reply is sent when that is done.
     Leave(oneshot::Sender<()>),
     /// An input for the coordinator, which sequences the changes of the members and the machines.
-    #[doc(hidden)]
     Machines(Box<CoordinatorInput>),
 }
 

@@ -7,11 +7,11 @@ mod written;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use paxosd_config::Config;
 use paxosd_core::paxos::event::{Event, Names};
 use paxosd_core::paxos::message::ToAcceptor;
 use paxosd_core::paxos::state_machine::Delivered;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Ballot, Batch, NodeId, Slot};
 use tokio::sync::watch;
 use tracing::{info, trace};
@@ -376,10 +376,6 @@ impl RingState {
             || slot.is_multiple_of(SAMPLED_SLOT_INTERVAL)
     }
 }
-
-/// The former name of [`EventLine`].
-#[deprecated = "use `EventLine`"]
-pub type Line = EventLine;
 
 #[cfg(test)]
 mod tests {

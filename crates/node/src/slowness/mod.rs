@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_http::link::{TcpCounters, Trunks};
 use paxosd_survey::slowness::{LinkLoss, Stalls, Throttling};
 use rustix::time::{ClockId, clock_gettime};

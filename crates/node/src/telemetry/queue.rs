@@ -1,11 +1,11 @@
 //! A queue of log lines for a file, pipe or terminal that may be slow, or blocked for ever.
 
 use std::io::{self, ErrorKind, Write};
-use std::sync::{Arc, Condvar, LazyLock, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::{Condvar, Mutex};
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
@@ -77,7 +77,7 @@ impl LogLineQueue {
     /// Waits until everything is written, but no longer than `timeout`.
     pub(super) fn flush(&self, timeout: Duration) {
         let is_busy = |state: &mut State| !state.is_writer_idle;
-        drop(self.all_written.wait_timeout_while(self.state.lock(), timeout, is_busy));
+        self.all_written.wait_while_for(&mut self.state.lock(), is_busy, timeout);
     }
 
     /// The writer thread's main loop, which writes the queued lines to `to`.
@@ -105,7 +105,7 @@ impl LogLineQueue {
             }
             state.is_writer_idle = true;
             self.all_written.notify_all();
-            state = self.line_queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.line_queued.wait(&mut state);
         }
     }
 }

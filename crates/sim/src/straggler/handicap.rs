@@ -19,7 +19,6 @@ const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// What makes a machine slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Handicap {
     /// Each sync takes this many times as long as usual, which is half a millisecond.
     SlowDisk(u32),

@@ -40,7 +40,6 @@ const EQUAL_HANDICAP: Duration = Duration::from_secs(90);
 /// The process that gets a handicap. Among three or five machines, an acceptor or a learner stands
 /// for a machine that does not lead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Straggler {
     /// The leader's process.
     Leader,
@@ -62,7 +61,6 @@ pub struct Scene {
 
 /// The times of calls at the other machines.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Comparison {
     /// While the straggler runs with its handicap.
     pub slow: Medians,

@@ -38,7 +38,6 @@ type Call = (OperationId, Instant);
 
 /// The median times of calls.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Medians {
     /// The time of a put, from its client node on.
     pub put: Duration,

@@ -8,10 +8,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::MutexGuard;
 
+use parking_lot::{Mutex, MutexGuard};
 use paxosd_core::paxos::journal::{Extent, Generation};
-use paxosd_core::types::locks::Mutex;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::{

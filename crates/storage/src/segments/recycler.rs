@@ -8,8 +8,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxosd_core::paxos::journal::{Generation, Position};
-use paxosd_core::types::locks::Mutex;
 
 use super::pool::SegmentPool;
 use crate::DiskError;

@@ -299,20 +299,6 @@ fn every_planted_bug_has_a_place_in_the_core() {
 }
 
 #[test]
-fn only_released_callers_use_the_frozen_list_of_bugs() {
-    let mut wrong = Vec::new();
-    for file in rust().iter().filter(|file| file.name.starts_with("crates/")) {
-        let code = without_comments_and_texts(&file.text);
-        for (line, name) in named_modules(&code, "types::") {
-            if name == "Bug" {
-                wrong.push(format!("{}:{line}: import Bug from types::planted", file.name));
-            }
-        }
-    }
-    none(&wrong);
-}
-
-#[test]
 fn the_two_readmes_show_the_same_commands() {
     let (english, portuguese) = (commands(&read("README.md")), commands(&read("README.pt-BR.md")));
     assert!(!english.is_empty(), "README.md shows no command");

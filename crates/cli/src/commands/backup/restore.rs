@@ -6,7 +6,7 @@ use paxosd_core::backup::archive::is_drill;
 use paxosd_node::metrics::ArchiveMetrics;
 use paxosd_storage::{Backup, BackupError};
 
-use crate::args::{FounderArgs, MomentArgs, RestoreArgs, RestoreOptions};
+use crate::args::{FounderArgs, MomentArgs, RestoreArgs};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::archive::{extract_state_at, is_archive, member_and_user_changes_after};
@@ -15,9 +15,8 @@ use crate::services::restore::install::Installation;
 use crate::services::restore::{FoundingLearner, etcd, machines};
 
 /// Runs `paxosd restore`. With `--install`, first prepares this machine.
-pub(crate) fn restore(options: &RestoreOptions, env: &Env) -> Result<(), Failure> {
-    let args = &options.released;
-    let Some(folder) = &options.install else {
+pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
+    let Some(folder) = &args.install else {
         return restore_file(args, &FoundingLearner::begin(&args.founder, env)?, env);
     };
     let installation = Installation::plan(folder, args.founder.config.as_deref(), env)?;

@@ -6,9 +6,7 @@ use paxosd_client::{LeaseStatus, Notice};
 use paxosd_config::Env;
 use serde_json::json;
 
-use crate::args::{
-    AnyLeasesCommand, Format, GatewayArgs, LeaseArgs, LeasesCommand, LeasesOptions, OverviewArgs,
-};
+use crate::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
 use crate::connect::client::hints::{TIMEOUT_OPTION, read_failure};
 use crate::connect::{connect, connect_for_overview};
 use crate::output::changes::{format_written_revision, write_error_mapper};
@@ -16,9 +14,8 @@ use crate::output::exit::Failure;
 use crate::output::{self, Cell, EMPTY_CELL, Table, escape_for_display};
 
 /// Runs a subcommand of `paxosd leases`.
-pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Failure> {
-    let AnyLeasesCommand::Released(command) = options.command;
-    match command {
+pub(crate) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
+    match args.command {
         LeasesCommand::Grant { ttl, gateways } => {
             let granted = connect(&gateways, env).await?.grant(Duration::from_secs(ttl)).await;
             let doubt = write_error_mapper(

@@ -1,6 +1,6 @@
 //! `paxosd completions`: generates shell completions from the definition of the command line.
 
-use crate::args::Cli;
+use crate::args::CommandLine;
 use crate::args::manual::CompletionsArgs;
 use crate::output;
 use crate::output::exit::Failure;
@@ -8,6 +8,6 @@ use crate::output::exit::Failure;
 /// Prints the script with which a shell completes subcommands, options and files.
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::definition(), "paxosd", &mut script);
+    clap_complete::generate(args.shell, &mut CommandLine::definition(), "paxosd", &mut script);
     output::print_bytes(&script)
 }

@@ -8,7 +8,7 @@ use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
-use crate::args::Cli;
+use crate::args::CommandLine;
 use crate::args::manual::ManArgs;
 use crate::output::exit::Failure;
 
@@ -17,7 +17,7 @@ pub(crate) fn man(args: &ManArgs) -> Result<(), Failure> {
     let dir = args.dir.as_path();
     let failure = |error| Failure::io(format!("write the manual to {}", dir.display()), &error);
     fs::create_dir_all(dir).map_err(failure)?;
-    let mut command = Cli::definition();
+    let mut command = CommandLine::definition();
     command.build();
     write_pages(&command, dir).map_err(failure)
 }
@@ -70,7 +70,7 @@ mod tests {
         man(&ManArgs { dir: dir.path().join("man1") }).unwrap();
         let page = |name: &str| fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
         let main = page("paxosd.1");
-        let command = Cli::definition();
+        let command = CommandLine::definition();
         let shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
         let subcommands: Vec<&str> = shown.map(Command::get_name).collect();
         assert!(subcommands.contains(&"send"), "{subcommands:?}");

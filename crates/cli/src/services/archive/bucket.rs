@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use paxosd_config::Env;
 use paxosd_core::backup::archive::Bucket;
-use paxosd_core::types::locks::Mutex;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 

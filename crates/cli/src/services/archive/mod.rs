@@ -224,7 +224,7 @@ pub(crate) fn replay_failure(
         ArchiveError::UnknownHistory => {
             Failure::new(Exit::Usage, failure.message).hint("leave out --history to see them")
         }
-        ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
+        ArchiveError::Write(_) => Failure::new(Exit::Error, error.to_string()),
     }
 }
 

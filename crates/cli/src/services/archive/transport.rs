@@ -15,7 +15,7 @@ use object_store::client::{
     ReqwestConnector,
 };
 use object_store::path::Path;
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::output::print_to_stderr;

@@ -121,7 +121,7 @@ impl RestoredSnapshot {
         let file = fs::metadata(&database).ok()?;
         let stamp = format!("{} bytes, written at {}\n", file.len(), file.mtime());
         Some(Self {
-            members: restored_members(bytes.into())?,
+            members: restored_members(&bytes.into())?,
             database,
             database_fingerprint: stamp,
         })

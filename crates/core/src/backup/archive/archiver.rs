@@ -124,7 +124,6 @@ pub struct Base<R> {
 
 /// The result of [`Archiver::round`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Round {
     /// When to call `Archiver::round` again.
     pub next_at: Instant,
@@ -136,7 +135,6 @@ pub struct Round {
 }
 
 /// Why an archive may be missing a write when its archiver stops.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Shortfall {
     /// No backup chain is usable. A usable chain has a verified full backup, and still receives
@@ -174,7 +172,6 @@ impl Archiver {
 
     /// Returns whether this archiver has a chain whose full backup is verified, and which still
     /// receives increments.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_live_chain(&self) -> bool {
         self.complete_chain
@@ -184,7 +181,6 @@ impl Archiver {
 
     /// If `chain` was abandoned because the bucket lost one of its objects, returns the name of
     /// that object. Only this archiver's newest complete chain is considered.
-    #[doc(hidden)]
     #[must_use]
     pub fn lost_object(&self, chain: &str) -> Option<&str> {
         self.complete_chain.as_ref().filter(|writer| writer.chain == chain)?.lost_object.as_deref()
@@ -196,7 +192,6 @@ impl Archiver {
     ///
     /// # Errors
     /// When a write may be missing from the archive.
-    #[doc(hidden)]
     pub fn check_at_stop(
         &mut self,
         moment: Instant,

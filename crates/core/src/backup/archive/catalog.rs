@@ -35,7 +35,6 @@ pub(super) type ChainWithEnds<'a> = (&'a Chain, &'a Head, &'a Head);
 
 /// The moment to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Target {
     /// The end of the archive.
     Newest,
@@ -48,7 +47,6 @@ pub enum Target {
 
 /// Why no state could be extracted from an archive.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ArchiveError {
     /// The archive has no backup chain whose full backup is complete.
     #[error("it has no complete chain")]
@@ -82,7 +80,6 @@ pub enum ArchiveError {
 /// A backup chain (a full backup and its increments), with the range of moments that it can
 /// restore.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Span {
     /// The chain.
     pub chain: Chain,
@@ -101,7 +98,6 @@ pub struct Span {
 /// A listing of all backup chains in an archive. `Catalog::extract` rebuilds a past state of the
 /// cluster from them.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Catalog {
     /// The chains, the oldest first.
     pub spans: Vec<Span>,

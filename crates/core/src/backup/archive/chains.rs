@@ -88,14 +88,12 @@ impl Chain {
     }
 
     /// Returns whether `folder` has the form of a chain's name.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_name(folder: &str) -> bool {
         cluster_of_chain_name(folder).is_some()
     }
 
     /// Returns the name of the chain's smallest object, other than its completion marker.
-    #[doc(hidden)]
     #[must_use]
     pub fn smallest_object(&self) -> Option<String> {
         self.objects

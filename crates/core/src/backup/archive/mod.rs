@@ -34,16 +34,13 @@ use bytes::Bytes;
 
 use crate::types::planted::{Bug, planted};
 
-#[doc(hidden)]
 pub use self::archiver::Shortfall;
 pub use self::archiver::{Archiver, Base, Round};
 pub use self::catalog::{ArchiveError, Catalog, Span, Target};
-#[doc(hidden)]
 pub use self::chains::expire_broken;
 pub use self::chains::{Chain, discard, expire};
 pub use self::continuity::StoredLog;
 pub use self::head::{Head, Tip};
-#[doc(hidden)]
 pub use self::newest::{DRILL, LaterChanges, is_drill};
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;
@@ -68,7 +65,6 @@ pub trait Bucket {
 
     /// Lists at least the first `count` objects of `chain` whose names follow `after`. The result
     /// has the form of [`list`](Self::list), and may have more objects.
-    #[doc(hidden)]
     fn list_part(
         &self,
         _chain: &str,
@@ -80,7 +76,6 @@ pub trait Bucket {
 
     /// Announces that these objects, given by name and size, will probably be read next and in this
     /// order. The bucket may prefetch them.
-    #[doc(hidden)]
     fn fetch_ahead(&self, _objects: Vec<(String, u64)>) {}
 }
 

@@ -19,7 +19,6 @@ pub const DRILL: &str = "-drill";
 const RUNNING_CLUSTER_SILENCE_MS_MAX: u64 = 120_000;
 
 /// The changes, other than to the data, that a restore to an earlier moment would undo.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct LaterChanges {
     /// The newest epoch (cluster membership) that the archive records after the restored moment.
@@ -31,7 +30,6 @@ pub struct LaterChanges {
 impl Catalog {
     /// Returns the changes of members and users that the archive has for `cluster` after `slot`, as
     /// far as it can be read. This only scans the commands, and does not apply them.
-    #[doc(hidden)]
     pub fn changes_after(&self, bucket: &impl Bucket, cluster: u64, slot: Slot) -> LaterChanges {
         let end = |span: &Span| span.last.as_ref().map(|head| head.tip.slot);
         let own =
@@ -61,7 +59,6 @@ impl Catalog {
     /// Checks whether the cluster that `own` describes is a restored copy of a cluster in this
     /// archive. If so, returns the last archived state of the original. The copy must not write
     /// into the archive, or every later restore would have to choose between two clusters.
-    #[doc(hidden)]
     #[must_use]
     pub fn original_of(&self, own: &Head) -> Option<&Head> {
         let mut ends = self.spans.iter().flat_map(|it| &it.last);
@@ -71,7 +68,6 @@ impl Catalog {
 }
 
 /// Returns whether the cluster with this `name` is a drill, which exists only to test a restore.
-#[doc(hidden)]
 #[must_use]
 pub fn is_drill(name: &str) -> bool {
     name.ends_with(DRILL)

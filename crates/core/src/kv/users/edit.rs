@@ -12,7 +12,6 @@ use crate::types::planted::{Bug, planted};
 /// A change of the user table or of the logins. In a variant with two names, the user comes first
 /// and the role second.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Edit {
     /// Enables or disables authentication.
     Enable(bool),

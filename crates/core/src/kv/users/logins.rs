@@ -15,7 +15,6 @@ const TOTAL_LOGINS_MAX: usize = 65_536;
 
 /// A token that a user has received in exchange for its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Login {
     /// The hash of the token.
     pub token: TokenHash,

@@ -21,7 +21,6 @@ use std::sync::{Arc, OnceLock};
 use self::draft::TableDraft;
 pub use self::edit::Edit;
 use self::index::UserIndex;
-#[doc(hidden)]
 pub use self::known::{KnownLogins, Lifetime};
 pub use self::logins::Login;
 use self::logins::Logins;

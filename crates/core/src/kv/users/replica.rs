@@ -12,7 +12,6 @@ const RETRIES_AFTER_PERMISSION_CHANGE_MAX: u32 = 4;
 
 /// A learner's reply to [`Replica::lookup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fetched {
     /// The digest of the learner's table.
     pub(crate) digest: u64,
@@ -72,7 +71,6 @@ impl Replica {
 
 /// Which check has refused a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Setback {
     /// The node refused the request, based on its copy of the table.
     Denied,

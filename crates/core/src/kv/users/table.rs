@@ -17,7 +17,6 @@ pub type TokenHash = [u8; 32];
 
 /// All users and roles.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Table {
     /// How many times the table has changed.
     pub version: u64,
@@ -34,7 +33,6 @@ pub struct Table {
 
 /// A user in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct User {
     /// How the user authenticates.
     pub credential: Credential,
@@ -52,7 +50,6 @@ pub struct User {
 /// How a user authenticates. As in etcd, a `Password` or `NoPassword` user may also present a
 /// certificate whose common name is the user's name.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Credential {
     /// The bcrypt hash of the user's password.
     Password(Bytes),
@@ -68,7 +65,6 @@ pub enum Credential {
 
 /// What the users with a role may do.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Role {
     /// The permissions on keys, sorted by their first key. No two have the same range.
     pub permissions: Vec<Permission>,
@@ -78,7 +74,6 @@ pub struct Role {
 
 /// The permissions on a range of keys. Neither reading nor writing implies the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Permission {
     /// The keys.
     pub keys: KeyRange,
@@ -90,7 +85,6 @@ pub struct Permission {
 
 /// The permissions that are not about keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Powers {
     /// May change members and users.
     pub administer: bool,
@@ -170,7 +164,6 @@ impl Credential {
     }
 
     /// Returns the hashes of the user's tokens, the old token first.
-    #[doc(hidden)]
     #[must_use]
     pub fn tokens(&self) -> Vec<TokenHash> {
         match *self {

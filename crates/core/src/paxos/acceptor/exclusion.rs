@@ -17,7 +17,6 @@ use crate::types::planted::{Bug, planted};
 impl Acceptor {
     /// Returns why the acceptor is no longer a member. Returns `None` if it is a member, or has
     /// never been one with this directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn exclusion(&self) -> Option<Exclusion> {
         let epoch = self.formed().filter(|epoch| !self.is_listed_with_own_storage_in(epoch))?;
@@ -32,7 +31,6 @@ impl Acceptor {
 
     /// Returns whether the acceptor needs a standby identity, in order to ask for its readmission.
     /// The host then stores one, and passes it to `Durable::set_standby`.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_standby(&self) -> bool {
         self.exclusion() == Some(Exclusion::Replaced) && !planted(Bug::StayReplaced)

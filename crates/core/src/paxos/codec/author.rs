@@ -21,7 +21,6 @@ use crate::kv::{Author, Lookup, LookupContent, LookupResult, Request, Store, Wri
 /// Follows a lookup whose sender wants the author of the first entry of the result.
 const WANTS_AUTHOR: u8 = 1;
 
-#[doc(hidden)]
 impl Request {
     /// Encodes the request, followed by the `signature` of its caller. See
     /// [`Writer::to_signature`].
@@ -47,7 +46,6 @@ impl Request {
     }
 }
 
-#[doc(hidden)]
 impl Lookup {
     /// Encodes the lookup so that a learner replies with [`Store::look_up_with_author`].
     #[must_use]
@@ -69,7 +67,6 @@ impl Lookup {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     /// Returns the encoded result of `lookup`, followed by the author of its first entry.
     #[must_use]
@@ -85,7 +82,6 @@ impl Store {
     }
 }
 
-#[doc(hidden)]
 impl LookupResult {
     /// Decodes a result, and the author that may follow it.
     ///

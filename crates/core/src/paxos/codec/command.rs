@@ -239,7 +239,6 @@ impl Batch {
 
     /// Encodes `commands` as a batch, followed by the leader's [timestamp](Self::stamp_ms) if one
     /// is given.
-    #[doc(hidden)]
     #[must_use]
     pub fn stamped(commands: &[Command], stamp_ms: Option<u64>) -> Self {
         let mut builder = BatchBuilder::default();
@@ -252,7 +251,6 @@ impl Batch {
     /// Returns the leader's time when it made the batch, in milliseconds since 1970. From format
     /// version 10 on, each batch that can add values has such a stamp. From version 11 on, so has
     /// each batch that can change keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn stamp_ms(&self) -> Option<u64> {
         decode_timestamp(

@@ -19,7 +19,6 @@ const WITHIN_REQUEST_CODE: u8 = 10;
 
 impl Operation {
     /// Returns whether the operation renews a lease.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_renewal(&self) -> bool {
         if let Self::WithPass { operation, .. } = self {

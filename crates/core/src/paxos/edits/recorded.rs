@@ -33,7 +33,6 @@ pub struct KnownFile {
 
 /// The change that the leader must make so that the cluster's members match its configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilePlan {
     /// The next members, which may equal the current ones, and the nodes that delay the change.
     pub edit: Edit,
@@ -66,7 +65,6 @@ impl KnownFile {
 
     /// Returns a copy for a configuration file that lists the nodes in `listed`. A proposer cannot
     /// run with a file that removes it, but it still reports that file, to confirm the edit.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_listing(self, listed: Listing) -> Self {
         Self { listed, ..self }

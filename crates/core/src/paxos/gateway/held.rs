@@ -21,7 +21,6 @@ impl Gateway {
     /// If the gateway is overloaded, returns a lower bound for how long the writes in flight take.
     /// It is overloaded if flow control holds writes back behind a long backlog, or if such a write
     /// has failed recently.
-    #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
         let present = self.held_writes.first().map(|_| self.backlog_time(now));

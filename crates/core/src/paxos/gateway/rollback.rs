@@ -16,7 +16,6 @@ use crate::types::{Backoff, Instant, Operation, Sequence, SessionId};
 
 impl Gateway {
     /// Makes the gateway take its sequence numbers from the clock, instead of counting 1, 2, 3, …
-    #[doc(hidden)]
     #[must_use]
     pub fn with_tags(self) -> Self {
         Self { takes_sequences_from_clock: !planted(Bug::CountWithoutTags), ..self }

@@ -82,7 +82,6 @@ impl Gateway {
 
     /// Returns whether the gateway has been without a leader for so long that clients' requests
     /// should fail instead of waiting.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_break_long(&self) -> bool {
         let LeaderSilence { check_interval, checks_without_leader, .. } = self.silence;

@@ -178,7 +178,6 @@ impl JournalError {
     }
 
     /// Returns the newer format, if the files cannot be read because a newer binary wrote them.
-    #[doc(hidden)]
     #[must_use]
     pub fn newer_format(&self) -> Option<NewerFormat> {
         let Self::Storage { source, .. } = self else { return None };

@@ -94,7 +94,6 @@ pub trait Storage: fmt::Debug {
 
     /// Announces that recovery will now read this whole segment, and then the later segments, so
     /// that the storage can read ahead. Recovery writes only to the last segment.
-    #[doc(hidden)]
     fn on_replay(&mut self, _generation: Generation) {}
 
     /// Creates a segment. It contains zeros, or the old data of a retired segment. When this
@@ -117,7 +116,6 @@ pub trait Storage: fmt::Debug {
     ) -> Result<(), StorageError>;
 
     /// Writes `parts` one after the other, as one [`Storage::write`].
-    #[doc(hidden)]
     fn write_parts(
         &mut self,
         generation: Generation,
@@ -157,7 +155,6 @@ pub trait Storage: fmt::Debug {
 
     /// Returns whether this many bytes can be written into existing segments. On a copy-on-write
     /// file system, even an overwrite needs free space.
-    #[doc(hidden)]
     fn can_overwrite(&self, _bytes: u64) -> bool {
         true
     }

@@ -45,13 +45,11 @@ impl Learner {
     /// Allows the learner to send its current state to other learners, in parts of at most
     /// `part_bytes_max` bytes. From now on, call [`Learner::lend_stream`] for each
     /// [`Effect::SendSnapshot`].
-    #[doc(hidden)]
     pub const fn offer_current_state(&mut self, part_bytes_max: usize) {
         self.common.context.state_part_bytes_max = Some(part_bytes_max);
     }
 
     /// Limits the history of the keys to this many `revisions`. With 0, only age and size limit it.
-    #[doc(hidden)]
     pub const fn keep_revisions(&mut self, revisions: u64) {
         self.common.history.set_revisions_max(revisions);
     }
@@ -59,7 +57,6 @@ impl Learner {
     /// Tells the learner whether any node runs paxosd 0.2.0 or older. If so, the learner never
     /// lengthens the interval between its ticks (the clock readings that expire leases). An old
     /// learner would take the longer interval for a failure, and take over the ticks.
-    #[doc(hidden)]
     pub const fn set_beside_older(&mut self, is_beside_older: bool) {
         self.common.ticks.set_has_peers_with_older_binary(is_beside_older);
     }
@@ -69,7 +66,6 @@ impl Learner {
     /// Reports that a large message to this process has been arriving for `span`, and is only
     /// partly received. Call this before [`Learner::tick`]. If the message may be the reply that
     /// the learner is waiting for, the learner does not repeat its request.
-    #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
         let began_at = now - span;
         let resend = self.common.context.settings().resend;
@@ -173,7 +169,6 @@ impl Learner {
     ///
     /// Returns `None` if there is no such stream, for example because `part` belongs to a snapshot
     /// on disk. `log` says where the log begins, and where the values after that point are.
-    #[doc(hidden)]
     pub fn lend_stream(
         &mut self,
         now: Instant,
@@ -186,7 +181,6 @@ impl Learner {
     }
 
     /// Takes back the stream for the learner `to`. Pass `None` if reading from it has failed.
-    #[doc(hidden)]
     pub fn return_stream(&mut self, now: Instant, to: LearnerId, stream: Option<Box<StateStream>>) {
         if let State::Member(member) = &mut self.state {
             member.uploads_mut().state_offers_mut().return_stream(now, to, stream);

@@ -73,12 +73,6 @@ pub use self::ticks::DueTick;
 pub use self::upload::{DiskEntries, EntriesSource};
 pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 
-// Earlier releases exported these items under other names, which remain as aliases.
-#[doc(hidden)]
-pub use self::RenewalResponder as Deputy;
-#[doc(hidden)]
-pub use self::RepairAction as Duty;
-
 /// The protocol logic of a learner.
 ///
 /// A learner does no I/O and reads no clock. Its *host* passes in [`Input`]s and the time, and
@@ -247,7 +241,6 @@ impl Learner {
     ///
     /// # Panics
     /// If an invariant does not hold.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         let delivered = self.state.delivered_slot();
         if let State::Member(member) = &self.state {

@@ -70,7 +70,6 @@ impl Learner {
 
     /// Returns how many learners have a lower id. This rank is used to stagger the learners'
     /// checkpoints.
-    #[doc(hidden)]
     #[must_use]
     pub fn place(&self) -> usize {
         let context = &self.common.context;
@@ -209,7 +208,6 @@ impl Learner {
     /// Whether this learner certainly does not have the value at `index`. Send an empty reply to a
     /// request for values only if this is `true`, because an empty reply allows this learner to be
     /// removed from the cluster. A failed disk read does not prove that the value is gone.
-    #[doc(hidden)]
     #[must_use]
     pub fn lacks_value(&self, index: Index) -> bool {
         let disk = &self.common.context.disk;

@@ -129,7 +129,6 @@ pub struct Unreadable;
 
 /// One decoded Protobuf field of a checkpoint. Decoding is most of the work of loading a
 /// checkpoint, and each field decodes independently, so the caller can use several threads.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Field(FieldContent);
 
@@ -260,7 +259,6 @@ impl Decoder {
     ///
     /// # Errors
     /// When the field is not valid at this position. The decoder must not be used after that.
-    #[doc(hidden)]
     pub fn add_field(&mut self, Field(content): Field) -> Result<(), Unreadable> {
         match (content, &mut self.keys) {
             (FieldContent::Head(bytes), _) => self.head.extend_from_slice(&bytes),
@@ -284,7 +282,6 @@ impl Decoder {
 
     /// Returns the newer format, if the checkpoint is intact but a newer binary wrote it. Call this
     /// after the last bytes. If the decoder computes no digest, the caller must have verified them.
-    #[doc(hidden)]
     #[must_use]
     pub fn newer_format(&self) -> Option<NewerFormat> {
         self.newer_format_in_head().filter(|_| self.skips_digest || self.ends_with_correct_digest())

@@ -95,7 +95,6 @@ impl StoredEntry {
 
     /// Returns the values whose indices are in `from..until`, exactly as stored: a value that has a
     /// name still includes it. The hash of the list is computed over this form.
-    #[doc(hidden)]
     #[must_use]
     pub fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
@@ -124,7 +123,6 @@ impl StoredEntry {
     }
 
     /// Returns the index after the last value of this slot, or `first_index` if it has no value.
-    #[doc(hidden)]
     #[must_use]
     pub fn end_index(&self) -> Index {
         self.first_index.plus(self.appending_commands().map(|write| write.count).sum())

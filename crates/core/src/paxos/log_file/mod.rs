@@ -50,13 +50,11 @@ use super::state_machine::{Delivered, Gaps, StateMachine};
 
 pub use self::background_job::BackgroundJob;
 use self::background_job::CopyPermission;
-#[doc(hidden)]
 pub use self::checkpoint::Field;
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::entry::{StoredEntry, ValueAt};
 pub use self::marks::Marks;
 pub use self::opening::{Inventory, LogDirectory, Opened, QuarantineScope};
-#[doc(hidden)]
 pub use self::reception::Reception;
 use self::repairs::Repairs;
 pub use self::repairs::{Condition, Supply};
@@ -68,18 +66,9 @@ pub use self::schedule::CheckpointSchedule;
 pub use self::search::{FoundCommand, Search};
 use self::space::DiskUsage;
 pub use self::start::LogStart;
-#[doc(hidden)]
 pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
 pub use self::value_file::{Packer, ValueFile};
-
-// Earlier releases exported these items under other names, which remain as aliases.
-#[doc(hidden)]
-pub use self::BackgroundJob as Chore;
-#[doc(hidden)]
-pub use self::QuarantineScope as SetAside;
-#[doc(hidden)]
-pub use self::ValueFile as Volume;
 
 /// The state that a learner recovers from disk when it starts.
 #[derive(Debug)]

@@ -36,7 +36,6 @@ pub trait LogDirectory: Files {
     /// quarantine, because a read error may have been temporary. This happens only if a quarantined
     /// checkpoint or snapshot can now be read, and the directory has no newer one. The segments
     /// stay in quarantine.
-    #[doc(hidden)]
     fn restore_quarantined_state(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -44,7 +43,6 @@ pub trait LogDirectory: Files {
 
 /// A listing of the files in a learner's directory.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The segments, in ascending order.
     pub segments: Vec<Generation>,
@@ -69,7 +67,6 @@ pub enum QuarantineScope {
 
 /// The result of [`LogFile::open_directory`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Opened<S> {
     /// The log, ready for appends.
     pub log: LogFile<S>,
@@ -146,7 +143,6 @@ impl<S: Storage> LogFile<S> {
     /// than the log. That happens if the damaged log was replaced with an older snapshot from a
     /// learner that was behind. If this learner then cannot catch up, it should drop its saved
     /// state and return to `aside`.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
         let is_newer = aside.state_machine.slot() > self.slot;

@@ -81,7 +81,6 @@ impl Reception {
     }
 
     /// Returns the newer format, if the snapshot has arrived intact but a newer binary wrote it.
-    #[doc(hidden)]
     #[must_use]
     pub fn newer_format(&self) -> Option<NewerFormat> {
         self.snapshot_decoder.as_ref()?.newer_format()

@@ -66,7 +66,6 @@ pub(super) struct Repairs {
 
 /// The health of a learner's files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Condition {
     /// The damaged files that are not replaced yet.
@@ -89,7 +88,6 @@ pub struct Condition {
 
 /// Data or facts that the learner passes to its log for a repair; see [`LogFile::supply`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Supply {
     /// Another learner has sent these values.
     Values(Vec<StoredEntry>),

@@ -125,7 +125,6 @@ pub trait Files {
     ///
     /// # Errors
     /// When the disk returns an error.
-    #[doc(hidden)]
     fn delete_quarantined(&mut self, _file: Generation) -> Result<(), StorageError> {
         Ok(())
     }

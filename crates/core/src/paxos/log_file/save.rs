@@ -37,7 +37,6 @@ pub struct Saving {
 /// again.
 #[derive(Debug, Clone, Copy, Default, thiserror::Error)]
 #[error("the keys in memory do not match their checksum")]
-#[non_exhaustive]
 pub struct WrongMemory;
 
 impl Saving {

@@ -69,7 +69,6 @@ pub trait LogReader {
     ///
     /// # Errors
     /// When a batch cannot be read, is damaged or was deleted, or when a slot is missing.
-    #[doc(hidden)]
     fn scan_for_index(
         &self,
         mark: Mark,

@@ -50,7 +50,6 @@ impl CheckpointSchedule {
     /// Delays this learner's checkpoints, by raising its byte thresholds by up to a quarter. The
     /// amount depends on `place`, the learner's position among the learners. All learners count the
     /// same bytes, and would otherwise all write their checkpoints at the same time.
-    #[doc(hidden)]
     pub fn stagger(&mut self, place: usize) {
         self.threshold_increase_eighths = u64::try_from(place % 3).unwrap_or(0);
     }

@@ -86,7 +86,6 @@ impl<S: Storage> LogFile<S> {
 
     /// Returns how many more free bytes a repair would need, or 0 if there are enough. A repair
     /// writes one more snapshot and copies a few segments.
-    #[doc(hidden)]
     #[must_use]
     pub fn repair_lacks_bytes(&self) -> u64 {
         let files = (SEGMENTS_COPIED_BY_REPAIR_MAX + SEGMENTS_RESERVED_FOR_WRITES)
@@ -115,7 +114,6 @@ impl<S: Storage> LogFile<S> {
     ///
     /// # Errors
     /// When the disk fails. The log is consumed.
-    #[doc(hidden)]
     pub fn append_what_fits(
         mut self,
         backlog: &mut Vec<Entry>,

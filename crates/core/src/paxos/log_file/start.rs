@@ -78,7 +78,6 @@ impl LogStart {
     }
 
     /// Encodes the start for [`Files::write_start`](super::Files::write_start).
-    #[doc(hidden)]
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = LogStartBytes {

@@ -239,7 +239,6 @@ impl<S: Storage> LogFile<S> {
     /// is too full for a second copy of the list of values. The range covers the value files whose
     /// values this learner already has. They are recorded as missing, and a repair restores them
     /// from the learner's old files.
-    #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
         let Transfer { value_files, snapshot_offset, .. } = Transfer::read_layout(read)?;
         // Find the values that this learner already has, in its log or in quarantined (damaged)

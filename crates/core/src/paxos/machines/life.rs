@@ -264,7 +264,6 @@ impl Life {
     /// Records a call from an authenticated peer that has restored data, or is taking over from
     /// etcd, and that lists this machine as a member. Such a peer has no table of machines to show.
     /// A call before the formation is ignored; the peer keeps calling.
-    #[doc(hidden)]
     pub fn on_takeover_peer(&mut self) {
         if self.may_be_second_cluster() && !planted(Bug::ServeSecondCluster) {
             self.second_cluster_check = SecondClusterCheck::Failed;

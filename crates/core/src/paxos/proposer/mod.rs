@@ -37,10 +37,8 @@ use std::task::Poll;
 pub use self::config::{Peers, ProposerConfig, ProposerSettings};
 pub use self::members::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
 use self::phase::Phase;
-#[doc(hidden)]
 pub use self::phase::{AutomaticHandover, FormatQuery, FormatReply};
 pub use self::phase::{Calling, HandOverRefusal};
-#[doc(hidden)]
 pub use self::shared::ROUND_TRIPS_KEY;
 use self::shared::Shared;
 pub use self::status::{Current, ProposerStatus};
@@ -145,7 +143,6 @@ impl Proposer {
 
     /// Makes the proposer measure its round-trip times to the acceptors, and adapt its batching and
     /// timeouts to them.
-    #[doc(hidden)]
     #[must_use]
     pub const fn adapting(mut self) -> Self {
         self.shared.probes.enable();
@@ -154,7 +151,6 @@ impl Proposer {
 
     /// Makes the leader raise the format version only as far as every node allows. The host must
     /// then call [`Proposer::take_format_queries`] after each [`Proposer::flush`].
-    #[doc(hidden)]
     #[must_use]
     pub const fn polling_formats(mut self) -> Self {
         self.shared.polls_formats = true;
@@ -163,13 +159,11 @@ impl Proposer {
 
     /// Returns the nodes that the host must ask now which format version they allow. It passes each
     /// result to [`Proposer::on_format_reply`].
-    #[doc(hidden)]
     pub fn take_format_queries(&mut self) -> Vec<FormatQuery> {
         self.phase.as_leading_mut().map_or_default(phase::Leading::take_format_queries)
     }
 
     /// Handles the `reply` to `query`. Call [`Proposer::flush`] afterwards.
-    #[doc(hidden)]
     pub fn on_format_reply(&mut self, now: Instant, query: FormatQuery, reply: FormatReply) {
         if let Some(leading) = self.phase.as_leading_mut() {
             leading.on_format_reply(&self.shared, now, query, reply);
@@ -178,7 +172,6 @@ impl Proposer {
 
     /// Sets the time of day at `now`, in milliseconds since 1970. The system clock may have been
     /// adjusted since the start, and the timestamps of batches should follow it.
-    #[doc(hidden)]
     pub fn set_clock(&mut self, now: Instant, clock_ms: u64) {
         let step_ms = clock_ms.wrapping_sub(self.shared.config.clock_ms(now)).cast_signed();
         // Ignore small differences, so that rounding alone never makes the timestamps decrease.
@@ -277,7 +270,6 @@ impl Proposer {
     /// Takes the next step of a request that changes the table of machines. Call this in every
     /// iteration of the event loop, before [`Proposer::flush`]. The final result is the epoch that
     /// satisfies the request, or a refusal.
-    #[doc(hidden)]
     pub fn poll_call(
         &mut self,
         now: Instant,
@@ -292,7 +284,6 @@ impl Proposer {
     ///
     /// # Panics
     /// If an invariant does not hold.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         self.shared.submissions.check_invariants();
         self.phase.check_invariants(&self.shared);

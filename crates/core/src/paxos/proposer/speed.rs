@@ -10,7 +10,6 @@ use crate::types::{Instant, NodeId};
 
 impl Proposer {
     /// Sets whether a slow or distant leader hands over by itself. By default, it does.
-    #[doc(hidden)]
     pub const fn set_automatic_handover(&mut self, is_enabled: bool) {
         self.shared.handover_policy.set_enabled(is_enabled);
     }
@@ -20,7 +19,6 @@ impl Proposer {
     ///
     /// Call this about once a second. Then publish [`Proposer::round_trip_report`], and call
     /// [`Proposer::flush`].
-    #[doc(hidden)]
     pub fn on_round_trip_reports(
         &mut self,
         now: Instant,
@@ -42,7 +40,6 @@ impl Proposer {
     }
 
     /// Returns the line that the host must publish under [`super::ROUND_TRIPS_KEY`].
-    #[doc(hidden)]
     #[must_use]
     pub fn round_trip_report(&self) -> String {
         self.shared.candidates.own_line()
@@ -50,7 +47,6 @@ impl Proposer {
 
     /// Returns whether this proposer leads because an operator has chosen it. It then never hands
     /// over by itself.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_pinned_leader(&self) -> bool {
         self.phase.as_leading().is_some() && self.shared.handover_policy.is_pinned()

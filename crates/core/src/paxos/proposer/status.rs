@@ -114,14 +114,12 @@ impl Proposer {
     }
 
     /// Returns the recent round trip to each connected acceptor.
-    #[doc(hidden)]
     pub fn round_trips(&self) -> impl Iterator<Item = (AcceptorId, Duration)> {
         self.shared.distance.round_trips(&self.shared.cluster)
     }
 
     /// Returns the round-trip times that were measured since the last call, at most one for each
     /// acceptor.
-    #[doc(hidden)]
     pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
         self.shared.distance.take_measured_round_trips()
     }
@@ -129,7 +127,6 @@ impl Proposer {
     /// Returns whether a value needs the vote of an acceptor with a long round-trip time. As a
     /// leader, this proposer then keeps more slots in flight, and lets every learner count the
     /// votes itself.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_quorum_far(&self) -> bool {
         self.shared.distance.is_quorum_far()

@@ -29,8 +29,6 @@ use crate::types::planted::{Bug, planted};
 use crate::types::{Ballot, Instant, NodeId, Role};
 
 // The former name, under which this type was released.
-#[doc(hidden)]
-pub use self::RelayRouter as Detours;
 
 /// A leader stops sending to a node through a relay this many election timeouts after the node's
 /// last `Route` message.
@@ -228,7 +226,6 @@ impl RelayRouter {
     /// Postpones the search for a relay, because a long message is arriving at this process.
     /// Heartbeats may be queued behind it, and relaying would only add copies to a saturated link.
     /// Call this before [`RelayRouter::tick`].
-    #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant) {
         let may_postpone =
             self.leader_path == LeaderPath::Direct && !planted(Bug::DetourOnFullLink);

@@ -19,14 +19,12 @@ pub(in crate::paxos) const THEN_SKIPPED: u32 = 1 << 31;
 
 impl StateMachine {
     /// How many idempotency keys of transactions are remembered.
-    #[doc(hidden)]
     #[must_use]
     pub fn receipt_count(&self) -> usize {
         self.receipts.len()
     }
 
     /// Returns about how many bytes the remembered transactions take in a checkpoint.
-    #[doc(hidden)]
     #[must_use]
     pub fn receipt_bytes(&self) -> u64 {
         u64::try_from(self.receipts.bytes()).unwrap_or(u64::MAX)

@@ -57,7 +57,6 @@ impl Gaps {
     }
 
     /// Returns how many values there are after the index `after`, up to and including `last`.
-    #[doc(hidden)]
     #[must_use]
     pub fn values_between(&self, after: Index, last: Index) -> u64 {
         self.values_through(last).saturating_sub(self.values_through(after))
@@ -80,7 +79,6 @@ impl Gaps {
     }
 
     /// Returns the gap that contains `index`, if any.
-    #[doc(hidden)]
     #[must_use]
     pub fn around(&self, index: Index) -> Option<Gap> {
         self.0.iter().copied().find(|gap| (gap.from..gap.until).contains(&index))
@@ -88,7 +86,6 @@ impl Gaps {
 
     /// Returns the last range of indices before `end` that all have a value. The range is empty if
     /// no index before `end` has a value.
-    #[doc(hidden)]
     #[must_use]
     pub fn values_before(&self, mut end: Index) -> Range<Index> {
         for gap in self.0.iter().rev() {

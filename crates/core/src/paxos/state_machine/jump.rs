@@ -110,7 +110,6 @@ impl Jump {
 
     /// Returns the index at which the list of values can continue after a restore, or `None` if the
     /// clock is wrong. The index grows with time at the same rate as the revisions.
-    #[doc(hidden)]
     #[must_use]
     pub fn index_at(clock_ms: u64) -> Option<u64> {
         let is_plausible = PLAUSIBLE_CLOCK_MS_MIN < clock_ms && clock_ms < PLAUSIBLE_CLOCK_MS_MAX;

@@ -44,7 +44,6 @@ pub use self::outcome::Outcome;
 use self::receipts::Receipts;
 use self::sessions::Sessions;
 pub(super) use self::sessions::{LastUse, Session};
-#[doc(hidden)]
 pub use self::term::Term;
 
 use super::codec::command::DecodeError;

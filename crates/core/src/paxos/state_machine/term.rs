@@ -20,7 +20,6 @@ const TERM_SESSION_SEED: u128 = 0x7465_726d << 96;
 const TERM_INCREASE_ON_RESTORE_MIN: u64 = 1000;
 
 /// A leader's term, which etcd's clients see as `raft_term`, and the point at which it began.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Term {
     /// The number of the term, which is 1 until the leader first changes.
@@ -88,7 +87,6 @@ impl Term {
 
 impl StateMachine {
     /// The term after the last delivered slot.
-    #[doc(hidden)]
     #[must_use]
     pub const fn term(&self) -> Term {
         self.term

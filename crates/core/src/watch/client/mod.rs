@@ -193,7 +193,6 @@ impl Client {
     }
 
     /// The learner that serves the watches, if any.
-    #[doc(hidden)]
     #[must_use]
     pub fn serving_learner(&self) -> Option<LearnerId> {
         self.failover.serving_learner()
@@ -201,7 +200,6 @@ impl Client {
 
     /// Reports which learner is clearly faster than the serving one, if any. Call this before each
     /// [`Client::tick`]. The watches move once that learner has confirmed that it is up to date.
-    #[doc(hidden)]
     pub fn on_faster_learner(
         &mut self,
         now: Instant,

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use paxosd_core::paxos::codec::frame::Parts;
-use paxosd_core::types::locks::RwLock;
 use paxosd_core::types::{FormatVersion, NodeId};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -207,7 +207,6 @@ impl Links {
 
     /// Reports that `node` has opened a link to this node, so that a failed dial is retried without
     /// the usual backoff.
-    #[doc(hidden)]
     pub fn on_inbound_link_up(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
             peer.inbound_link_opened.notify_one();
@@ -234,7 +233,6 @@ impl Links {
 
     /// Like [`Links::send`], but the frame is split into its own head and a payload buffer that
     /// other frames may share. This avoids copying the payload.
-    #[doc(hidden)]
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.check_frame_size(&frame)?;
         self.transport_to(node)?.push(node, frame, self.config.queue_frames_max)
@@ -249,7 +247,6 @@ impl Links {
 
     /// Like [`Links::send_now`], for several nodes. Frames whose links share a connection are
     /// written together.
-    #[doc(hidden)]
     pub fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
         let mut refused = Vec::new();
         let mut trunks = Vec::new();
@@ -307,7 +304,6 @@ impl Links {
 
     /// Returns whether any linked peer runs paxosd 0.2.0 or older. Those releases cannot carry
     /// several links over one connection (a trunk), so each link to them needs its own connection.
-    #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read();
         peers

@@ -5,7 +5,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 
 /// The handshake header that makes a connection a trunk, which several links share. The dialler
 /// sends it as an offer, and the listener repeats it to accept.

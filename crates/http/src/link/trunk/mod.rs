@@ -34,9 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
-use paxosd_core::types::locks::Mutex;
 
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;

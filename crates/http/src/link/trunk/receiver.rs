@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::{HeaderMap, Request};
+use parking_lot::Mutex;
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
-use paxosd_core::types::locks::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tracing::{debug, warn};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use paxosd_core::types::locks::Mutex;
+use parking_lot::Mutex;
 use paxosd_http::QuotaOwner;
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use paxosd_core::kv::{Event, KeyRange, Refusal, Watch};
 use paxosd_core::types::Revision;
-use paxosd_core::types::locks::Mutex;
 use paxosd_core::watch::client::{Input, Notice};
 use paxosd_core::watch::{Assembler, Piece, StreamId, WatchId};
 use paxosd_http::QuotaOwner;
@@ -140,7 +140,6 @@ impl KvClient {
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
-    #[doc(hidden)]
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
         let quota_owner =
             Origin::current().map_or(QuotaOwner::Nodes, |origin| origin.quota_owner());
@@ -166,7 +165,6 @@ impl KvClient {
 
     /// Returns a reader for the events of `watch`, which yields them one revision at a time,
     /// starting at the revision `from`.
-    #[doc(hidden)]
     pub fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
         Revisions {
             kv: self.clone(),

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use paxosd_core::name_index::{Candidates, Catalog, Run, Search};
 use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::types::Index;
-use paxosd_core::types::locks::Mutex;
 use paxosd_storage::NameFiles;
 use tokio::sync::Notify;
 use tracing::warn;

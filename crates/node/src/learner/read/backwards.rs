@@ -24,7 +24,6 @@ const WINDOW_BYTES: usize = 256 << 10;
 
 /// The newest selected events before a position.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct EarlierEvents {
     /// The JSON object of each event, newest first.
     pub events: Vec<Vec<u8>>,

@@ -16,7 +16,6 @@ impl LearnerHandle {
     /// appended values. Returns `None` if the node is stopping.
     ///
     /// `from` must be the first index of an entry, and `last` the last index of an entry.
-    #[doc(hidden)]
     pub async fn list_entries(
         &self,
         from: Index,

@@ -94,7 +94,6 @@ impl Plan {
     }
 
     /// Like [`Plan::short`], but the values are in their stored form, which includes their names.
-    #[doc(hidden)]
     #[must_use]
     pub fn short_with_names(&self, text: &Text) -> Option<Vec<ValueAt>> {
         let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
@@ -267,7 +266,6 @@ impl LearnerHandle {
 
     /// Like [`newest`](Self::newest), but the values are in their stored form, which includes their
     /// names.
-    #[doc(hidden)]
     pub async fn newest_with_names(
         &self,
         wanted: Wanted,

@@ -21,7 +21,7 @@ pub(in crate::learner) fn link_read_reply(
     history: Option<EpochDigest>,
 ) -> ReadPage {
     let text = Text::page(plan).in_history(history);
-    ReadPage { number, body: plan.short_with_names(&text).map(|values| text.whole(values)) }
+    ReadPage { number, body: plan.short_with_names(&text).map(|values| text.whole(&values)) }
 }
 
 /// The replies to reads, grouped by gateway. They are sent together after a batch of inputs is

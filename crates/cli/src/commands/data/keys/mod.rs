@@ -13,7 +13,7 @@ use std::time::Duration;
 use paxosd_client::Keys;
 use paxosd_config::Env;
 
-use crate::args::{AnyKeysCommand, Format, KeysCommand, KeysOptions};
+use crate::args::{Format, KeysArgs, KeysCommand};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::input::read_stdin_bytes;
@@ -21,9 +21,8 @@ use crate::output::exit::Failure;
 use crate::output::{self, escape_for_display};
 
 /// Runs a subcommand of `paxosd keys`.
-pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure> {
-    let AnyKeysCommand::Released(command) = options.command;
-    match command {
+pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
+    match args.command {
         KeysCommand::Put { key, value, if_absent, if_revision, lease, ttl, gateways } => {
             let value = if value == "-" { read_stdin_bytes()? } else { value.into_bytes().into() };
             let client = connect(&gateways, env).await?;

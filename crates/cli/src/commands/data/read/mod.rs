@@ -8,7 +8,7 @@ use paxosd_client::ValuesPage;
 use paxosd_config::Env;
 use paxosd_core::types::Role;
 
-use crate::args::{Format, ReadOptions};
+use crate::args::{Format, ReadArgs};
 use crate::connect::client::hints::read_failure;
 use crate::connect::find_gateways;
 use crate::output;
@@ -18,8 +18,8 @@ use crate::output::exit::{Exit, Failure};
 const DEFAULT_VALUE_LIMIT: u64 = 1000;
 
 /// Reads the values and prints them.
-pub(crate) async fn read(options: ReadOptions, env: &Env) -> Result<(), Failure> {
-    let ReadOptions { released: args, unnamed } = options;
+pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
+    let unnamed = args.unnamed;
     if args.limit == Some(0) && !args.follow {
         return Err(Failure::new(Exit::Usage, "--limit 0 prints nothing")
             .hint("add --follow to print new values only"));

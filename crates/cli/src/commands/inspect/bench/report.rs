@@ -272,11 +272,11 @@ mod tests {
 
     use super::super::tally::Tally;
     use super::*;
-    use crate::args::{Cli, CliSubcommand};
+    use crate::args::{CommandLine, Subcommand};
 
     fn args(options: &[&str]) -> BenchArgs {
-        let cli = Cli::parse_line(["paxosd", "bench"].iter().chain(options)).unwrap();
-        let CliSubcommand::Bench(args) = cli.verb else { panic!("not bench") };
+        let cli = CommandLine::parse_line(["paxosd", "bench"].iter().chain(options)).unwrap();
+        let Subcommand::Bench(args) = cli.subcommand else { panic!("not bench") };
         args
     }
 

@@ -9,11 +9,11 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use paxosd_api::page;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Role;
-use paxosd_core::types::locks::Mutex;
 use paxosd_http::body::{JSON, check_json, json as json_response, read_json};
 use paxosd_http::{
     Address, Body, BodyLimit, HttpClient, Needs, Permission, Problem, Query, Router, ServerLimits,

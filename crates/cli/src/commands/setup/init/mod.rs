@@ -27,7 +27,7 @@ use paxosd_http::Permission;
 use paxosd_http::access::Tokens;
 use paxosd_storage::directory_of;
 
-use crate::args::{InitArgs, InitOptions};
+use crate::args::InitArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, shell_quoted};
 use crate::services::certs::{self, CA_FILE};
@@ -48,17 +48,16 @@ const JOIN_MARKER_TEXT: &str = "While this file lies beside the configuration, t
                                 on it.\n";
 
 /// Writes the files, and prints the next commands.
-pub(crate) fn init(options: &InitOptions) -> Result<(), Failure> {
-    let args = &options.released;
+pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = InitDir::at(&args.dir);
     let _lock = dir.lock();
-    if !options.restore {
+    if !args.restore {
         return create_or_extend_cluster(args, &dir);
     }
     // A drill leaves the real cluster and its files alone, and members with etcd's flags
     // (`NAME=PEER_URL`) have no files.
-    if options.drill || args.hosts.iter().any(|host| host.contains('=')) {
-        return restore::prepare_restore(args, options.drill);
+    if args.drill || args.hosts.iter().any(|host| host.contains('=')) {
+        return restore::prepare_restore(args, args.drill);
     }
     if let Ok(config) = load_admin_config(&args.dir) {
         tokens::warn_before_restoring(&dir, &config);

@@ -19,7 +19,7 @@ use self::removal::{
     Leaving, RemovalFailure, check_no_last_copy_is_removed, find_leaving_machines, remove_machines,
     warn_if_certificates_stay_valid,
 };
-use crate::args::{Format, MembersCommand, MembersOptions};
+use crate::args::{Format, MembersArgs, MembersCommand};
 use crate::connect::client::client_for_endpoints;
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
@@ -70,8 +70,8 @@ impl<'a> Action<'a> {
 }
 
 /// Makes the change that `options` request, if any, and prints the members or the new leader.
-pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Failure> {
-    let MembersOptions { released: args, force } = options;
+pub(crate) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure> {
+    let force = args.force;
     let found = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let first_response = get_members(&found, &proposer_endpoints(&found)).await?;
     let current = parse_members_response(&first_response)?;

@@ -35,7 +35,6 @@ use crate::paxos::message::{Envelope, Message};
 use crate::types::{EpochDigest, EpochId, NodeIdError};
 
 use self::body::node;
-#[doc(hidden)]
 pub use self::parts::Parts;
 use self::reader::Reader;
 use self::writer::Writer;
@@ -166,7 +165,6 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
 /// Returns whether an encoded frame is a heartbeat that may overtake other queued frames. The
 /// leader's heartbeat to a learner is excluded: if it arrived early, the learner would fetch slots
 /// that are already on their way.
-#[doc(hidden)]
 #[must_use]
 pub fn is_heartbeat(frame: &[u8]) -> bool {
     use kind::{HEARTBEAT_ACK, LEADING, PRE_VOTE_HEARTBEAT, PROPOSER_HEARTBEAT};

@@ -11,7 +11,6 @@ use crate::paxos::message::{Envelope, Message, ToAcceptor, ToLearner, ToProposer
 const SHARED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
 
 /// An encoded frame in two buffers, which are sent one after the other.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Parts {
     /// The header and the body of the frame. The payload is here too, unless it is in `shared`.

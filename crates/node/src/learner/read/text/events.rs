@@ -134,7 +134,6 @@ impl EventFilter {
     }
 }
 
-#[doc(hidden)]
 impl Text {
     /// Creates a page of the delivered events from the start of `plan` on, for a reader whose
     /// position is `start`. The page may end earlier. `oldest` is the index at which the list

@@ -119,14 +119,12 @@ impl Text {
 
     /// Sets the `history` field of a paginated response. It identifies this incarnation of the
     /// list: each restore from a backup begins a new history.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_history(self, history: Option<EpochDigest>) -> Self {
         Self { history, ..self }
     }
 
     /// Makes a page or a stream leave out the values that have a name, if `omits_named` is set.
-    #[doc(hidden)]
     #[must_use]
     pub fn omitting_named(self, omits_named: bool) -> Self {
         Self { omits_named, ..self }
@@ -134,7 +132,6 @@ impl Text {
 
     /// Makes a stream use cursors as its ids, if there is a `first_cursor`. That cursor must be the
     /// position at which the stream begins.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_cursors(self, first_cursor: Option<Bookmark>) -> Self {
         Self { first_cursor, ..self }
@@ -142,7 +139,6 @@ impl Text {
 
     /// Returns an event without data, whose id is the position of this stream. A browser resumes
     /// after that id.
-    #[doc(hidden)]
     #[must_use]
     pub fn position_report(&self) -> String {
         match self.first_cursor {
@@ -152,7 +148,6 @@ impl Text {
     }
 
     /// Moves a stream to `index`, because no value lies between its position and that index.
-    #[doc(hidden)]
     pub fn skip_to(&mut self, index: Index) {
         self.next_index = self.next_index.max(index);
     }
@@ -229,12 +224,11 @@ impl Text {
 
     /// Writes the entire text at once. `values` must contain all its values.
     #[must_use]
-    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
-    pub fn whole(mut self, values: Vec<ValueAt>) -> Bytes {
+    pub fn whole(mut self, values: &[ValueAt]) -> Bytes {
         let mut piece = Vec::new();
-        self.write(&values, &mut piece, usize::MAX);
+        self.write(values, &mut piece, usize::MAX);
         if matches!(self.value_format, ValueFormat::Name { .. }) {
-            self.write(&values, &mut piece, usize::MAX);
+            self.write(values, &mut piece, usize::MAX);
         }
         Bytes::from(piece)
     }
@@ -472,7 +466,7 @@ mod tests {
         events.extend(Index::new(10));
         let page = Text::page(&plan(1, 10));
         for text in [page, Text::page(&plan(3, 3)), Text::object(&plan(2, 3)), events] {
-            let whole = String::from_utf8(text.clone().whole(values()).into()).unwrap();
+            let whole = String::from_utf8(text.clone().whole(&values()).into()).unwrap();
             for bytes_max in [VALUE_OVERHEAD_BYTES + 1, 1000, 4096] {
                 assert_eq!(joined(text.clone(), bytes_max), whole);
             }

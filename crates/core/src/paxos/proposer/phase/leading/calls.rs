@@ -21,7 +21,6 @@ use crate::types::{Ballot, Batch, Epoch, FormatVersion, Instant, Slot};
 
 /// The state of a running request to change the table of machines. The caller keeps this value, and
 /// passes it to `Proposer::poll_call` until the request has a result.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 #[doc(alias = "pending change")]
 pub struct Calling {

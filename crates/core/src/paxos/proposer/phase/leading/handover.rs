@@ -19,7 +19,6 @@ const SLOWER_FOR_MIN: Duration = Duration::from_secs(10);
 
 /// A handover that the leader has begun because another proposer is faster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AutomaticHandover {
     /// The proposer that takes over.
     pub successor: ProposerId,

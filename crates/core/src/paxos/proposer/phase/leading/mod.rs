@@ -65,7 +65,6 @@ use crate::types::{
 
 /// The reason why a proposer does not hand over leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HandOverRefusal {
     /// This proposer is not the leader.
     NotLeader,
