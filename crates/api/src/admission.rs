@@ -76,7 +76,11 @@ pub(super) async fn admit(
                 .await?
         }
     };
-    canonicalize_and_check_options(shared, endpoint, &admission.caller, request)?;
+    canonicalize_query(shared, &admission.caller, request)?;
+    let has_unexpected_body = options::check(endpoint, request)?;
+    if has_unexpected_body {
+        Box::pin(options::check_unexpected_body(&shared.config(), request)).await?;
+    }
     // A line of an NDJSON stream is not retried if the learners refuse it because the user's
     // permissions have changed. So update this node's copy of the user table before the first line.
     let is_line_stream = endpoint == Endpoint::Send && is_ndjson(request.headers());
@@ -288,11 +292,9 @@ async fn report_denial(
     denial
 }
 
-/// Normalizes the percent-encoding of the query, and rejects options that `endpoint` would ignore
-/// (ADR 0050).
-fn canonicalize_and_check_options(
+/// Normalizes the percent-encoding of the query (ADR 0050).
+fn canonicalize_query(
     shared: &Shared,
-    endpoint: Endpoint,
     caller: &Caller,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
@@ -303,7 +305,7 @@ fn canonicalize_and_check_options(
     if request.uri().query().is_some() && !is_forwarded() && !shared.config().api.literal_plus {
         Query::make_canonical(request.uri_mut())?;
     }
-    options::check(endpoint, request)
+    Ok(())
 }
 
 /// Logs a warning that this node has refused a connection from another node. Does nothing without

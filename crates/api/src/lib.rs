@@ -31,7 +31,6 @@
 pub mod admin;
 mod admission;
 mod audit;
-mod conditions;
 mod cors;
 pub mod daemon;
 mod etcd;

@@ -6,8 +6,8 @@ info:
   title: paxosd
   description: >-
     A replicated key-value store and an append-only list of JSON values. Each call also takes
-    `?pretty`. An option that asks for a condition, a lifetime or a range gets 400 if the call
-    would ignore it. Other unknown options are ignored.
+    `?pretty` and `?timeout_ms`. An unknown option, an unknown field and a field that is null get
+    400. Only the health calls and `/metrics` ignore what they do not know.
   license: {name: MIT, identifier: MIT}
 security: [{}, {token: []}]
 tags:
@@ -259,6 +259,7 @@ paths:
             schema:
               type: object
               required: [above]
+              additionalProperties: false
               properties: {above: {type: integer, minimum: 0, maximum: 4503599627370496}}
       responses:
         "200":
@@ -619,6 +620,7 @@ paths:
             schema:
               type: object
               required: [ttl]
+              additionalProperties: false
               properties:
                 ttl:
                   description: How long it lasts, in seconds or as a duration such as `15m`.
@@ -755,7 +757,7 @@ paths:
         - $ref: "#/components/parameters/timeout"
       requestBody:
         required: true
-        content: {application/json: {schema: {$ref: "#/components/schemas/Write"}}}
+        content: {application/json: {schema: {$ref: "#/components/schemas/Proposal"}}}
       responses:
         "200":
           description: The values are written.
@@ -1643,7 +1645,7 @@ components:
             value_base64: {$ref: "#/components/schemas/Base64"}
             lease: {type: integer, format: int64}
     Selection:
-      description: One key, or all keys with a prefix.
+      description: One key, or all keys with a prefix. The prefix of a `delete` must not be empty.
       type: object
       minProperties: 1
       maxProperties: 1
@@ -1668,11 +1670,24 @@ components:
             properties: {key: {type: string}, key_base64: {$ref: "#/components/schemas/Base64"}}
     Write:
       description: One value, or several that are appended together. A value is any JSON but null.
-      oneOf:
-        - {type: object, required: [value], properties: {value: {not: {type: "null"}}}}
-        - type: object
-          required: [values]
-          properties: {values: {type: array, minItems: 1, items: {not: {type: "null"}}}}
+      type: object
+      additionalProperties: false
+      oneOf: &value-or-values [{required: [value]}, {required: [values]}]
+      properties:
+        value: {not: {type: "null"}}
+        values: &values {type: array, minItems: 1, items: {not: {type: "null"}}}
+    Proposal:
+      description: Like `Write`.
+      type: object
+      additionalProperties: false
+      oneOf: *value-or-values
+      properties:
+        value: {not: {type: "null"}}
+        values: *values
+        request_id: {description: In place of `Idempotency-Key`., type: string, minLength: 1}
+        wait: {description: In place of `?wait`., type: boolean}
+        client_id: {description: Has no effect.}
+        is_leader_election: {description: Has no effect., not: {type: "null"}}
     Written:
       type: object
       required: [request_id, index]
@@ -1681,7 +1696,6 @@ components:
         index: {$ref: "#/components/schemas/Count"}
         first_index: {$ref: "#/components/schemas/Count"}
         last_index: {$ref: "#/components/schemas/Count"}
-        warning: {type: string, description: Says that a `key` in the body was ignored.}
         slot: {$ref: "#/components/schemas/Count"}
         proposer_id: {type: integer}
         proposal_number: {$ref: "#/components/schemas/Count"}

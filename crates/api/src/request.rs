@@ -9,11 +9,9 @@ use hyper::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 use paxosd_config::{Config, Unit};
 use paxosd_core::kv::KeyRange;
 use paxosd_core::types::{CommandId, ParseCommandIdError};
-use paxosd_http::body::{parse_json, read, read_json};
+use paxosd_http::body::{read, read_json};
 use paxosd_http::{BodyLimit, Problem, Query, sse};
 use paxosd_node::client::node_call_bytes_max;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
 /// How long a body may take to arrive.
 const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,19 +68,6 @@ pub(super) fn check_content_encoding(headers: &HeaderMap) -> Result<(), Problem>
         }
     }
     Ok(())
-}
-
-/// Parses a body that must be an object. Without this check, serde would also accept an array and
-/// read it field by field.
-pub(super) fn parse_object<'de, T: Deserialize<'de>>(body: &'de Bytes) -> Result<T, Problem> {
-    let first = body.iter().find(|byte| !byte.is_ascii_whitespace());
-    if first.is_none_or(|&byte| byte == b'{') {
-        return parse_json(body);
-    }
-    // Parse the body as any JSON value first, so that malformed JSON gets a syntax error, and not
-    // the error that the body is not an object.
-    let _any: &RawValue = parse_json(body)?;
-    Err(Problem::bad_request("Unexpected JSON").detail("the body must be a JSON object"))
 }
 
 /// Parses a request id from a URL into the id of its command. A malformed id gives 404.

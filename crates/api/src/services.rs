@@ -25,7 +25,7 @@ use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::top::TopService;
 use super::users::{self, UsersService};
-use super::{App, admin, conditions, etcd, manual, openapi, page};
+use super::{App, admin, etcd, manual, openapi, page};
 
 /// The services of a node. A service that belongs to another role is `None`.
 pub(super) struct Services {
@@ -359,13 +359,9 @@ impl Services {
                 Box::pin(expect_role_service(self.kv.as_ref()).grant_lease(admission, request))
             }
             Endpoint::RenewLease => boxed(move || async move {
-                conditions::reject_conditions_in_optional_body(&self.shared.config(), &mut request)
-                    .await?;
                 expect_role_service(self.kv.as_ref()).renew_lease(admission, param, &request).await
             }),
             Endpoint::RevokeLease => Box::pin(async move {
-                conditions::reject_conditions_in_optional_body(&self.shared.config(), &mut request)
-                    .await?;
                 expect_role_service(self.kv.as_ref()).revoke_lease(admission, param, &request).await
             }),
             Endpoint::Users => Box::pin(expect_role_service(self.users.as_ref()).list()),
@@ -373,8 +369,6 @@ impl Services {
                 Box::pin(expect_role_service(self.users.as_ref()).add(admission, request))
             }
             Endpoint::RevokeUser => Box::pin(async move {
-                conditions::reject_conditions_in_optional_body(&self.shared.config(), &mut request)
-                    .await?;
                 expect_role_service(self.users.as_ref()).revoke(admission, param).await
             }),
             Endpoint::RotateToken => Box::pin(

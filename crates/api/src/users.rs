@@ -11,7 +11,7 @@ use paxosd_core::kv::users::{Edit, Table, User};
 use paxosd_core::kv::{Refusal, Request as Change};
 use paxosd_core::types::{Revision, Role};
 use paxosd_http::access::{Admission, Entry, Tokens, permissions_of};
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_http::{Address, Guard, HttpClient, Permission, Problem};
 use paxosd_node::Shared;
 use paxosd_node::access::Access;
@@ -104,7 +104,8 @@ impl UsersService {
         caller: &Admission,
         mut request: Request<Incoming>,
     ) -> HttpResult {
-        let entry: Entry = parse_json(&read_json_body(&self.shared.config(), &mut request).await?)?;
+        let entry: Entry =
+            parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let name = entry.name.clone();
         let wrong = |why| Problem::bad_request("Bad user").detail(why);
         if entry.prefixes.iter().chain(&entry.read_prefixes).flatten().count()
@@ -143,7 +144,7 @@ impl UsersService {
     ) -> HttpResult {
         let name = percent_decode_str(name).decode_utf8_lossy();
         let TokenRotationBody { sha256, finish } =
-            parse_json(&read_json_body(&self.shared.config(), &mut request).await?)?;
+            parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let new = match (sha256.as_deref().map(Entry::parse_hash), finish) {
             (Some(new @ Some(_)), false) => new,
             (None, true) => None,

@@ -33,6 +33,7 @@ impl Client {
     /// Sends `txn`. `key` is the caller's idempotency key. If it is `None`, a transaction that
     /// writes gets a random key.
     async fn send_txn(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
+        txn.0.check_deletions().map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
         let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
         // A read-only transaction is safe to retry, so it needs no idempotency key.
         if actions.all(|action| matches!(action, Action::Get(_))) {
@@ -172,7 +173,8 @@ impl Op {
         Self(Action::Delete(select_key(key.as_ref())))
     }
 
-    /// Deletes all keys that begin with `prefix`. An empty prefix deletes all keys.
+    /// Deletes all keys that begin with `prefix`. If it is empty, the transaction fails with
+    /// [`ErrorKind::InvalidInput`].
     pub fn delete_prefix(prefix: &str) -> Self {
         Self(Action::Delete(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
     }

@@ -354,6 +354,18 @@ impl Problem {
         self
     }
 
+    /// Returns the field of the request body that was refused, if the problem names one.
+    #[must_use]
+    pub fn field(&self) -> Option<&str> {
+        self.0.members.get("field")?.as_str()
+    }
+
+    /// Returns the explanation of this occurrence of the problem.
+    #[must_use]
+    pub fn explanation(&self) -> &str {
+        &self.0.detail
+    }
+
     /// Returns the HTTP status.
     #[must_use]
     pub fn status(&self) -> StatusCode {

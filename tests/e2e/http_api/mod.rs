@@ -4,4 +4,5 @@ mod bad_input;
 mod responses;
 mod routes;
 mod sizes;
+mod strictness;
 mod unruly_callers;

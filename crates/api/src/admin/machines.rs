@@ -10,7 +10,7 @@ use paxosd_core::paxos::coordinator::ForwardedCall;
 use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::types::Epoch;
 use paxosd_core::types::machines::Entry;
-use paxosd_http::body::{BodyLimit, json as json_response, read_json};
+use paxosd_http::body::{BodyLimit, json as json_response, parse_object, read_json};
 use paxosd_http::tls::{Certificate, Secured};
 use paxosd_http::{Caller, Needs, Problem};
 use paxosd_node::Shared;
@@ -26,7 +26,7 @@ use serde_json::json;
 
 use super::members::change_timeout;
 use super::{AdminService, MembersService};
-use crate::request::{parse_object, read_json_body, read_node_call_body};
+use crate::request::{read_json_body, read_node_call_body};
 use crate::response::HttpResult;
 
 /// The body limit for join requests. It is small, because unauthenticated callers may send them.

@@ -13,7 +13,7 @@ use paxosd_core::paxos::proposer::{
     ChangeMembers, ChangeRefusal, ChangeStatus, Members, ProposerStatus,
 };
 use paxosd_core::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
-use paxosd_http::body::{check_json, json as json_response};
+use paxosd_http::body::{check_json, json as json_response, parse_request};
 use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
@@ -25,7 +25,7 @@ use paxosd_survey::{MembersResponse, RunningChange, id_in};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::request::{millis_option, parse_object, read_json_body, timeout_or_default};
+use crate::request::{millis_option, read_json_body, timeout_or_default};
 use crate::response::HttpResult;
 
 /// How long a request waits for a membership change, unless `?timeout_ms=` sets another time.
@@ -87,7 +87,7 @@ impl MembersService {
         self.check_admin_call_allowed(&request)?;
         let timeout = change_timeout(&request)?;
         let body = read_json_body(&self.shared.config(), &mut request).await?;
-        let wanted: MembersBody = parse_object(&body)?;
+        let wanted: MembersBody = parse_request(&body)?;
         let (current, status) = self.epoch_and_status().await?;
         let acceptors = |names: &[String]| {
             let ids = self.resolve_node_names(Role::Acceptor, names, &current)?;
@@ -149,7 +149,7 @@ impl MembersService {
         self.check_admin_call_allowed(&request)?;
         let timeout = change_timeout(&request)?;
         let LeaderBody { leader } =
-            parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
+            parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let successor = self.find_proposer(&leader)?;
         Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
         let result =

@@ -7,14 +7,14 @@ use paxosd_client::internal::AppendBody;
 use paxosd_core::kv::{Extras, Txn};
 use paxosd_http::Problem;
 use paxosd_http::access::Admission;
-use paxosd_http::body::json as json_response;
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_node::client::problem::not_applied;
 use serde_json::json;
 
 use super::KvService;
 use super::txn::stored_value;
 use crate::list::check_values;
-use crate::request::{parse_object, read_json_body};
+use crate::request::read_json_body;
 use crate::response::HttpResult;
 
 impl KvService {
@@ -34,7 +34,7 @@ impl KvService {
     /// Reads the event in the body of `request`, as the part of a transaction that appends it.
     async fn read_event(&self, request: &mut Request<Incoming>) -> Result<Extras, Problem> {
         let config = self.settings.config();
-        let event: AppendBody = parse_object(&read_json_body(&config, request).await?)?;
+        let event: AppendBody = parse_request(&read_json_body(&config, request).await?)?;
         if event.key.is_none() && event.key_base64.is_none() {
             return Err(Problem::bad_request("Name required")
                 .detail("an event needs a `key`")

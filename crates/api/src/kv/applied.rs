@@ -11,11 +11,12 @@ use paxosd_core::types::{CommandId, FormatVersion, IdempotencyKey, Revision};
 use paxosd_http::access::{Admission, hash};
 use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::client::problem::RETRY;
+use paxosd_node::client::problem::not_applied;
 use paxosd_node::client::{CallError, Changed, Rejection, WantedExtras};
 use serde_json::{Value, json};
 
 use super::KvService;
-use crate::list::{IDEMPOTENCY_KEY_HEADER, idempotency_key_text};
+use crate::list::idempotency_key_text;
 use crate::request::timeout_of;
 
 /// The path prefix under which a write requires an idempotency key, and is refused if the cluster
@@ -138,9 +139,7 @@ fn idempotency_key<B>(
     caller: &Caller,
     request: &Request<B>,
 ) -> Result<Option<IdempotencyKey>, Problem> {
-    let Some(header) =
-        request.headers().get(IDEMPOTENCY_KEY_HEADER).filter(|value| !value.is_empty())
-    else {
+    let Some(text) = idempotency_key_text(request.headers()).map_err(not_applied)? else {
         let missing = || {
             Problem::bad_request("Bad Idempotency-Key")
                 .detail(format!("a call below {IDEMPOTENT_PATH_PREFIX} needs this header"))
@@ -148,16 +147,12 @@ fn idempotency_key<B>(
         };
         return if requires_idempotency_key(request.uri()) { Err(missing()) } else { Ok(None) };
     };
-    // Earlier releases accepted any header value here. So if the value is malformed by the rules of
-    // `/send`, use its raw bytes instead of failing.
-    let key = idempotency_key_text(request.headers()).ok().flatten();
     let (kind, name) = match caller {
         Caller::Anybody => (0, ""),
         Caller::Node => (1, ""),
         Caller::Named(name) => (2, &**name),
     };
-    let text = key.as_deref().unwrap_or(header.as_bytes());
-    let digest = hash(&[&[kind], &hash(name.as_bytes())[..], text].concat());
+    let digest = hash(&[&[kind], &hash(name.as_bytes())[..], &text].concat());
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
 }
 
@@ -199,6 +194,7 @@ fn key_reused_error(id: CommandId, first: Option<Receipt>) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::list::IDEMPOTENCY_KEY_HEADER;
 
     #[test]
     fn idempotency_keys_are_per_caller_and_required_only_below_once() {
@@ -209,11 +205,16 @@ mod tests {
         };
         let first = key("ann", "/keys/a", "b").unwrap();
         assert_eq!(key("ann", "/once/txn", "\"b\""), Ok(first));
-        for (caller, header) in [("bob", "b"), ("ann", "c"), ("an", "nb"), ("ann", "\"b")] {
+        for (caller, header) in [("bob", "b"), ("ann", "c"), ("an", "nb")] {
             let other = key(caller, "/keys/a", header).unwrap();
             assert!(other.is_some() && other != first, "{caller} {header}");
         }
-        assert_eq!(key("ann", "/keys/once", ""), Ok(None));
-        assert_eq!(key("ann", "/once/keys/a", "").unwrap_err(), 400);
+        for malformed in ["", "\"b"] {
+            assert_eq!(key("ann", "/keys/a", malformed).unwrap_err(), 400);
+        }
+        let without =
+            |path| idempotency_key(&Caller::Anybody, &Request::put(path).body(()).unwrap());
+        assert_eq!(without("/keys/once").unwrap(), None);
+        assert_eq!(without("/once/keys/a").unwrap_err().status(), 400);
     }
 }

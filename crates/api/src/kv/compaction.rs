@@ -6,7 +6,7 @@ use paxosd_core::kv::Request as Change;
 use paxosd_core::types::Revision;
 use paxosd_http::Query;
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -30,7 +30,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let CompactBody { revision } =
-            parse_json(&read_json_body(&self.settings.config(), &mut request).await?)?;
+            parse_request(&read_json_body(&self.settings.config(), &mut request).await?)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let changed =
             self.kv.change_for(caller, Change::Compact(Revision::new(revision)), timeout).await?;

@@ -12,7 +12,7 @@ use paxosd_core::kv::{
 };
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use paxosd_node::client::problem::{RETRY, stopping};
@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::KvService;
 use super::json::key_name_json;
-use crate::conditions;
 use crate::request::{is_linearizable, read_json_body, timeout_of};
 use crate::response::{HttpResult, build_inline_or_on_blocking_thread, is_quick_to_build};
 
@@ -32,6 +31,7 @@ const NEW_LEASE_ID_UPPER_BOUND: u64 = 100_000_000_000_000;
 
 /// The body of a request for a lease.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct GrantBody {
     /// The time to live, in seconds.
     #[serde(deserialize_with = "deserialize_ttl_seconds")]
@@ -61,8 +61,7 @@ impl KvService {
     ) -> HttpResult {
         let received = self.clock.uptime();
         let body = read_json_body(&self.settings.config(), &mut request).await?;
-        conditions::reject_conditions_in_body(&body)?;
-        let GrantBody { ttl } = parse_json(&body)?;
+        let GrantBody { ttl } = parse_request(&body)?;
         drop(body);
         if ttl == 0 {
             return Err(Problem::bad_request("Bad ttl")

@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::kv::{LeaseId, Refusal, Request as Change, Scope};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use serde::Deserialize;
@@ -34,7 +34,7 @@ impl KvService {
     /// Handles `POST /store/prune`. The route has checked that the caller may write all keys.
     pub(crate) async fn revoke_empty_leases(&self, mut request: Request<Incoming>) -> HttpResult {
         let config = self.settings.config();
-        let PruneBody { leases } = parse_json(&read_json_body(&config, &mut request).await?)?;
+        let PruneBody { leases } = parse_request(&read_json_body(&config, &mut request).await?)?;
         if leases.len() > LEASES_PER_REQUEST_MAX {
             let hint = format!("send at most {LEASES_PER_REQUEST_MAX} in one request");
             return Err(Problem::bad_request("Bad lease").detail("there are too many").hint(hint));

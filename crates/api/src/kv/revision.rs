@@ -6,20 +6,19 @@ use hyper::{Request, StatusCode};
 use paxosd_core::kv::{RAISE_MAX, Refusal, Request as Change};
 use paxosd_core::types::{FormatVersion, Revision};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::conditions;
 use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
 
 /// The body of `POST /revision`.
 #[derive(Deserialize)]
-#[serde(expecting = "an object with `above`")]
+#[serde(deny_unknown_fields, expecting = "an object with `above`")]
 struct RaiseRevisionBody {
     /// The store's revision is raised above this number, normally the newest revision of the store
     /// from which the keys are migrated.
@@ -34,8 +33,7 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = read_json_body(&self.settings.config(), &mut request).await?;
-        conditions::reject_conditions_in_body(&body)?;
-        let RaiseRevisionBody { above } = parse_json(&body)?;
+        let RaiseRevisionBody { above } = parse_request(&body)?;
         drop(body);
         if above > RAISE_MAX {
             return Err(Problem::bad_request("The revision is too high")

@@ -20,13 +20,14 @@ use paxosd_core::kv::{
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{Index, Revision};
 use paxosd_http::access::Admission;
-use paxosd_http::body::{json as json_response, parse_json};
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_http::{Problem, Query};
 use serde_json::{Value, json};
 
 use super::KvService;
 use super::applied::result_lost_error;
 use super::json::{entry_json, key_page_json};
+use super::writes::DELETE_ALL_KEYS_HINT;
 use crate::list::check_values;
 use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
@@ -115,7 +116,9 @@ enum OperationKind {
 }
 
 fn parse_txn(limits: &Limits, body: &[u8]) -> Result<ParsedTxn, Problem> {
-    let TxnBody { conditions, then, or_else } = parse_json(body)?;
+    let body: TxnBody = parse_request(body)?;
+    body.check_deletions().map_err(|why| bad_transaction(why).hint(DELETE_ALL_KEYS_HINT))?;
+    let TxnBody { conditions, then, or_else } = body;
     let mut indices = conditions.iter().filter_map(|it| it.last_index);
     let last_index = indices.next();
     if indices.any(|other| Some(other) != last_index) {
@@ -249,7 +252,7 @@ fn required_text_or_base64(
 }
 
 fn bad_transaction(why: &str) -> Problem {
-    Problem::bad_request("Bad transaction").detail(why)
+    Problem::bad_request("Bad transaction").detail(why).outcome(Outcome::NotApplied)
 }
 
 impl OperationKind {
@@ -351,7 +354,8 @@ mod tests {
             (json!({ "then": [{ "append": { "key": "", "value": 1 } }] }), "1 to 1024 bytes"),
             (json!({ "then": [{ "append": { "key": null, "value": 1 } }] }), "null"),
             (json!({ "then": [{ "append": {} }] }), "`value`"),
-            (json!({ "then": [{ "append": { "value": null } }] }), "Value required"),
+            (json!({ "then": [{ "append": { "value": null } }] }), "append.value` is null"),
+            (json!({ "else": [{ "delete": { "prefix": "" } }] }), "all keys"),
             (json!({ "if": [{ "key": "a", "exists": true, "last_index": null }] }), "null"),
             (json!({ "if": [{ "last_index": 1 }, { "last_index": 2 }] }), "different values"),
             (json!({ "if": [{ "last_index": 1, "version": 2 }] }), "`key` is missing"),

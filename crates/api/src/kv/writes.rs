@@ -18,9 +18,12 @@ use serde_json::json;
 use super::KvService;
 use super::applied::AppliedTxn;
 use super::json::{key_in_path, key_not_found, with_etag};
-use crate::conditions;
 use crate::request::read_raw_body;
 use crate::response::HttpResult;
+
+/// The hint for a deletion with an empty prefix.
+pub(super) const DELETE_ALL_KEYS_HINT: &str =
+    "name a key or a prefix; only etcd's API deletes all keys, as in `etcdctl del '' --from-key`";
 
 impl KvService {
     /// Handles `PUT /keys/{key}`. The body is the value, byte for byte. `?lease=` attaches the key
@@ -43,10 +46,8 @@ impl KvService {
     pub(crate) async fn delete_key(
         &self,
         caller: &Admission,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::reject_conditions_in_optional_body(&self.settings.config(), &mut request)
-            .await?;
         let key = key_in_path(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
@@ -61,20 +62,16 @@ impl KvService {
     pub(crate) async fn delete_keys(
         &self,
         caller: &Admission,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
     ) -> HttpResult {
-        conditions::reject_conditions_in_optional_body(&self.settings.config(), &mut request)
-            .await?;
         let query = Query::of(request.uri());
         // An unset variable in a script must not delete everything.
         let prefix =
             query.bytes("prefix").filter(|prefix| !prefix.is_empty()).ok_or_else(|| {
                 Problem::bad_request("Bad query")
-                .detail("there is no key in the path, and `prefix` is missing or empty")
-                .outcome(Outcome::NotApplied)
-                .hint(
-                    "name a key or a prefix; only POST /txn deletes all keys, with an empty prefix",
-                )
+                    .detail("there is no key in the path, and `prefix` is missing or empty")
+                    .outcome(Outcome::NotApplied)
+                    .hint(DELETE_ALL_KEYS_HINT)
             })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
         let txn = Txn::of(vec![delete]);

@@ -3,17 +3,18 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_http::body::json as json_response;
+use paxosd_http::body::{json as json_response, parse_request};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use crate::request::{missing_field_error, parse_object, read_json_body};
+use crate::request::{missing_field_error, read_json_body};
 use crate::response::HttpResult;
 
 /// The JSON body of the obsolete `POST /notify`. Its fields are only validated.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct NotifyBody<'a> {
     learner_id: Option<u64>,
     proposal_number: Option<u64>,
@@ -24,6 +25,7 @@ struct NotifyBody<'a> {
 
 /// The JSON body of the obsolete `POST /heartbeat`. Its fields are only validated.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct HeartbeatBody {
     #[serde(rename = "leader_id")]
     _leader_id: Option<u64>,
@@ -36,7 +38,7 @@ impl ListService {
     /// send their real notifications over node-to-node connections.
     pub(crate) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body = read_json_body(&self.settings.config(), request).await?;
-        let fields: NotifyBody<'_> = parse_object(&body)?;
+        let fields: NotifyBody<'_> = parse_request(&body)?;
         fields.learner_id.ok_or_else(|| missing_field_error("learner_id"))?;
         fields.proposal_number.ok_or_else(|| missing_field_error("proposal_number"))?;
         fields.value.ok_or_else(|| missing_field_error("value"))?;
@@ -48,7 +50,7 @@ impl ListService {
     /// leader sends its real heartbeats to the acceptors, over node-to-node connections.
     pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body: Bytes = read_json_body(&self.settings.config(), request).await?;
-        let _checked: HeartbeatBody = parse_object(&body)?;
+        let _checked: HeartbeatBody = parse_request(&body)?;
         Ok(json_response(StatusCode::OK, &json!({ "status": "acknowledged" })))
     }
 }

@@ -39,6 +39,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::readable::check_readable;
 use super::send::WriteResponse;
 use super::write::idempotency_key_text;
 use super::{ListService, Write};
@@ -346,7 +347,6 @@ impl LineReader {
             wait: self.waits_for_outcome,
             timeout_ms: self.timeout_ms,
             has_values_array: false,
-            has_ignored_name: false,
         };
         let pass = self.service.list.permissions(&self.caller).pass();
         // Only count the line. It waits for earlier lines on purpose, so its time says nothing.
@@ -553,6 +553,7 @@ fn parse_line_value(line: &Line, bytes_max: usize) -> Result<Option<Bytes>, Prob
     if value.get().len() > bytes_max {
         return Err(too_long(u64::try_from(value.get().len()).unwrap_or(u64::MAX)));
     }
+    check_readable(value)?;
     // Copy the value, so that it does not keep its whole chunk in memory.
     Ok(Some(Bytes::copy_from_slice(value.get().as_bytes())))
 }

@@ -7,6 +7,7 @@ mod lines;
 mod outcome;
 mod permissions;
 mod position;
+mod readable;
 mod reads;
 mod responses;
 mod send;

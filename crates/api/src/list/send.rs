@@ -1,36 +1,23 @@
 //! Serves `POST /send` and `POST /propose`, which append to the list of values. Both hand the write
 //! to this node's gateway task, which sends it to the leader, and respond with its outcome.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{IdempotencyKey, Pass};
+use paxosd_core::types::Pass;
 use paxosd_http::access::Admission;
 use paxosd_http::body::{is_ndjson, json as json_response};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::{not_applied, stopping};
 use paxosd_node::client::{CallError, Delivery, Settled, Submitted};
 use paxosd_node::proposer_status;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{ListService, Write};
-use crate::request::{parse_object, read_json_body, timeout_or_default};
+use crate::request::{read_json_body, timeout_or_default};
 use crate::response::HttpResult;
-
-/// The warning for a write whose body has a name. Refusing it would break released programs.
-const IGNORED_NAME_WARNING: &str =
-    "the `key` was ignored, and the value has no name; POST /events appends a named event";
-
-/// A response with a warning.
-#[derive(Serialize)]
-struct WithWarning {
-    #[serde(flatten)]
-    response: WriteResponse,
-    warning: &'static str,
-}
 
 /// The response to a write that did not fail.
 #[derive(Serialize)]
@@ -70,16 +57,6 @@ pub(crate) struct WrittenBody {
     /// The index of the last value. Present only if the caller sent an array in `values`.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_index: Option<u64>,
-}
-
-/// The JSON body of `POST /propose`.
-#[derive(Deserialize)]
-struct ProposeBody<'a> {
-    #[serde(borrow, default)]
-    request_id: Option<Cow<'a, str>>,
-    /// Whether the caller waits for the outcome of the write.
-    #[serde(default)]
-    wait: Option<bool>,
 }
 
 impl WriteResponse {
@@ -141,13 +118,9 @@ impl ListService {
         let forward = query.flag("forward", true).map_err(not_applied)?;
         let body =
             read_json_body(&self.settings.config(), &mut request).await.map_err(not_applied)?;
-        let fields: ProposeBody<'_> = parse_object(&body).map_err(not_applied)?;
-        let mut write =
-            Write::parse(&self.settings.config().limits, &body, request.headers(), query)
+        let write =
+            Write::parse_proposal(&self.settings.config().limits, &body, request.headers(), query)
                 .map_err(not_applied)?;
-        if let Some(id) = fields.request_id {
-            write.key = Some(IdempotencyKey::of(id.as_bytes()));
-        }
         if !forward {
             let status = proposer_status(self.proposer.as_ref()).await.ok_or_else(stopping)?;
             if !status.is_leader {
@@ -159,7 +132,6 @@ impl ListService {
                     .hint("send it to the leader, or leave out forward=false"));
             }
         }
-        write.wait = fields.wait.unwrap_or(write.wait);
         // The values are copied. Free the body's memory now, because the outcome may take a long
         // time.
         drop(body);
@@ -205,12 +177,6 @@ impl ListService {
             WriteResponse::Accepted(_) => StatusCode::ACCEPTED,
             WriteResponse::Delivered(_) => StatusCode::OK,
         };
-        if write.has_ignored_name {
-            return Ok(json_response(
-                code,
-                &WithWarning { response, warning: IGNORED_NAME_WARNING },
-            ));
-        }
         Ok(json_response(code, &response))
     }
 }

@@ -1,19 +1,20 @@
 //! Parses a write to the list from a request: its values, its idempotency key and its options.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName};
 use paxosd_config::Limits;
 use paxosd_core::types::{Batch, IdempotencyKey, Operation};
+use paxosd_http::body::parse_request;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::too_large;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::conditions;
-use crate::request::{millis_option, parse_object};
+use super::readable::check_readable;
+use crate::request::millis_option;
 
 /// The header with the idempotency key.
 pub(crate) const IDEMPOTENCY_KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
@@ -35,21 +36,38 @@ pub struct Write {
     /// Whether the caller sent an array in `values`. The response then has a first and a last
     /// index.
     pub(crate) has_values_array: bool,
-    /// Whether the body has a name for the value, which this kind of write ignores.
-    pub(crate) has_ignored_name: bool,
 }
 
-/// The JSON body of an append to the list of values: either one `value`, or an array of `values`.
+/// The JSON body of `POST /send`: either one `value`, or an array of `values`.
 #[derive(Deserialize)]
-struct WriteBody<'a> {
-    #[serde(borrow, default)]
+#[serde(deny_unknown_fields)]
+struct SendBody<'a> {
+    #[serde(borrow)]
     value: Option<&'a RawValue>,
-    #[serde(borrow, default)]
     values: Option<Vec<&'a RawValue>>,
 }
 
+/// The JSON body of `POST /propose`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ProposeBody<'a> {
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    values: Option<Vec<&'a RawValue>>,
+    /// The idempotency key, in place of the header.
+    request_id: Option<String>,
+    /// Whether the caller waits for the outcome, in place of the query option.
+    wait: Option<bool>,
+    /// The original system sends this field. It has no effect.
+    #[serde(rename = "client_id")]
+    _client_id: Option<IgnoredAny>,
+    /// The original system sends this field. It has no effect.
+    #[serde(rename = "is_leader_election")]
+    _is_leader_election: Option<IgnoredAny>,
+}
+
 impl Write {
-    /// Reads a write from a request and checks it against `limits`.
+    /// Reads the write of a call of `/send`, and checks it against `limits`.
     ///
     /// # Errors
     /// 400 if the body, a header or an option is invalid, 413 over a limit.
@@ -59,7 +77,51 @@ impl Write {
         headers: &HeaderMap,
         query: Query<'_>,
     ) -> Result<Self, Problem> {
-        let fields: WriteBody<'_> = parse_object(body)?;
+        let body = parse_request(body).map_err(with_field_hint)?;
+        Self::of(limits, body, headers, query)
+    }
+
+    /// Reads the write of a call of `/propose`, and checks it against `limits`.
+    pub(super) fn parse_proposal(
+        limits: &Limits,
+        body: &Bytes,
+        headers: &HeaderMap,
+        query: Query<'_>,
+    ) -> Result<Self, Problem> {
+        let ProposeBody { value, values, request_id, wait, .. } =
+            parse_request(body).map_err(with_field_hint)?;
+        let mut write = Self::of(limits, SendBody { value, values }, headers, query)?;
+        let contradicts = |field: &str, other: &str| {
+            Problem::bad_request("Unexpected JSON")
+                .detail(format!("`{field}` contradicts {other}"))
+                .member("field", field)
+        };
+        if let Some(id) = request_id {
+            if id.is_empty() {
+                return Err(Problem::bad_request("Bad Idempotency-Key")
+                    .detail("`request_id` is empty")
+                    .member("field", "request_id"));
+            }
+            if idempotency_key_text(headers)?.is_some_and(|key| *key != *id.as_bytes()) {
+                return Err(contradicts("request_id", "the header Idempotency-Key"));
+            }
+            write.key = Some(IdempotencyKey::of(id.as_bytes()));
+        }
+        if let Some(wait) = wait {
+            if query.flag("wait", wait)? != wait {
+                return Err(contradicts("wait", "the query"));
+            }
+            write.wait = wait;
+        }
+        Ok(write)
+    }
+
+    fn of(
+        limits: &Limits,
+        fields: SendBody<'_>,
+        headers: &HeaderMap,
+        query: Query<'_>,
+    ) -> Result<Self, Problem> {
         let (given, has_values_array) = match (fields.value, fields.values) {
             (Some(_), Some(_)) => {
                 return Err(Problem::bad_request("Both value and values")
@@ -73,18 +135,6 @@ impl Write {
             return Err(value_required());
         }
         check_values(limits, &given)?;
-        // Conditions such as an `if` field must be rejected, but finding them takes a second parse.
-        // Skip that parse if the values and their JSON punctuation leave no room in the body for
-        // such a field.
-        let punctuation_bytes =
-            if has_values_array { r#"{"values":[}"# } else { r#"{"value":"# }.len();
-        let explained_bytes =
-            punctuation_bytes + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
-        let may_have_more_fields =
-            body.len() >= explained_bytes + conditions::CONDITION_FIELD_BYTES_MIN;
-        if may_have_more_fields {
-            conditions::reject_conditions_in_body(body)?;
-        }
         let key = idempotency_key_text(headers)?.map(|key| IdempotencyKey::of(&key));
         let values = given.iter().map(|value| Bytes::copy_from_slice(value.get().as_bytes()));
         Ok(Self {
@@ -93,15 +143,20 @@ impl Write {
             wait: query.flag("wait", true)?,
             timeout_ms: millis_option(query, "timeout_ms")?,
             has_values_array,
-            has_ignored_name: may_have_more_fields && has_name_field(body),
         })
     }
 }
 
-/// Returns whether the JSON object `body` has a field with which an event is given its name.
-fn has_name_field(body: &[u8]) -> bool {
-    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(body).unwrap_or_default();
-    fields.contains_key("key") || fields.contains_key("key_base64")
+/// Adds the way to do what a refused field of the body asks for.
+fn with_field_hint(problem: Problem) -> Problem {
+    let hint = match problem.field() {
+        Some("key" | "key_base64" | "name") => "POST /events appends a value with a name",
+        Some("request_id" | "idempotency_key") => "send the header Idempotency-Key",
+        Some("if" | "last_index") => "POST /txn appends on a condition",
+        Some("values" | "wait") | None => return problem,
+        Some(_) => "put all your data inside `value`",
+    };
+    problem.hint(hint)
 }
 
 /// Returns the text of the caller's `Idempotency-Key`, if it has sent one. The header may be a
@@ -152,13 +207,13 @@ fn value_required() -> Problem {
     Problem::bad_request("Value required").hint("send {\"value\": …} with any JSON value but null")
 }
 
-/// Checks the length of one value.
+/// Checks the length of one value, and that readers can parse it.
 pub(crate) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Problem> {
     let bytes = value.get().len();
-    if bytes <= limits.value_bytes {
-        return Ok(());
+    if bytes > limits.value_bytes {
+        return Err(value_too_large(limits, bytes));
     }
-    Err(value_too_large(limits, bytes))
+    check_readable(value)
 }
 
 /// Returns the values of a batch as JSON: a single value as it is, several values as an array, and

@@ -11,18 +11,19 @@ use paxosd_core::types::{
     Ballot, Batch, Command, CommandId, NodeId, Operation, Sequence, SessionId, Slot,
 };
 use paxosd_http::Problem;
-use paxosd_http::body::json as json_response;
+use paxosd_http::body::{json as json_response, parse_request};
 use paxosd_node::Settings;
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::clock::Clock;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::check_protocol_calls_enabled;
 use crate::list::{check_value, render_values};
-use crate::request::{missing_field_error, parse_object, read_json_body};
+use crate::request::{missing_field_error, read_json_body};
 use crate::response::HttpResult;
 
 /// How far the round number of a hand-written ballot may be ahead of the clock. Round numbers are
@@ -31,6 +32,7 @@ const ROUND_AHEAD_OF_CLOCK_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// The JSON body of `POST /prepare`.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct PrepareBody {
     proposer_id: Option<u64>,
     proposal_number: Option<u64>,
@@ -38,10 +40,14 @@ struct PrepareBody {
     from_slot: Option<u64>,
     /// The maximum number of accepted values in the response.
     limit: Option<usize>,
+    /// The original system sends this field. It has no effect.
+    #[serde(rename = "is_leader_election")]
+    _is_leader_election: Option<IgnoredAny>,
 }
 
 /// The JSON body of `POST /accept`.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct AcceptBody<'a> {
     proposer_id: Option<u64>,
     proposal_number: Option<u64>,
@@ -49,6 +55,9 @@ struct AcceptBody<'a> {
     value: Option<&'a RawValue>,
     client_id: Option<u64>,
     slot: Option<u64>,
+    /// The original system sends this field. It has no effect.
+    #[serde(rename = "is_leader_election")]
+    _is_leader_election: Option<IgnoredAny>,
 }
 
 /// The response to `POST /prepare` if the acceptor has promised the ballot.
@@ -103,7 +112,7 @@ impl BallotService {
     pub(crate) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls_enabled(&self.settings.config())?;
         let body = read_json_body(&self.settings.config(), request).await?;
-        let fields: PrepareBody = parse_object(&body)?;
+        let fields: PrepareBody = parse_request(&body)?;
         let ballot = self.validate_ballot(fields.proposer_id, fields.proposal_number)?;
         let from_slot = Slot::new(fields.from_slot.unwrap_or(1).max(1));
         let limit = fields.limit.unwrap_or(1000).clamp(1, 10_000);
@@ -131,7 +140,7 @@ impl BallotService {
     pub(crate) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls_enabled(&self.settings.config())?;
         let body: Bytes = read_json_body(&self.settings.config(), request).await?;
-        let fields: AcceptBody<'_> = parse_object(&body)?;
+        let fields: AcceptBody<'_> = parse_request(&body)?;
         let ballot = self.validate_ballot(fields.proposer_id, fields.proposal_number)?;
         let Some(value) = fields.value.filter(|value| value.get() != "null") else {
             return Err(missing_field_error("value"));

@@ -1,7 +1,7 @@
 //! The JSON bodies of a transaction and of its results. The nodes decode transactions with the same
 //! types.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Entry;
@@ -17,6 +17,17 @@ pub struct TxnBody {
     pub then: Vec<Action>,
     #[serde(default, rename = "else", skip_serializing_if = "Vec::is_empty")]
     pub or_else: Vec<Action>,
+}
+
+impl TxnBody {
+    /// Refuses the deletion of an empty prefix, which usually comes from an unset variable.
+    pub fn check_deletions(&self) -> Result<(), &'static str> {
+        let deletes_all = |action: &Action| matches!(action, Action::Delete(keys) if keys.prefix.as_deref() == Some(""));
+        if self.then.iter().chain(&self.or_else).any(deletes_all) {
+            return Err("the `prefix` of a `delete` is empty, which would delete all keys");
+        }
+        Ok(())
+    }
 }
 
 /// A condition on a key or on the list of values. It holds if every field that is set matches.
@@ -40,17 +51,8 @@ pub struct ConditionBody {
     pub value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_index: Option<u64>,
-}
-
-/// Rejects an explicit `null` in an optional field. A script might send `null` after it failed to
-/// compute an index or a name. Treating that as an omitted field would append the value without the
-/// intended condition or name.
-fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    from: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
 }
 
 impl ConditionBody {
@@ -85,9 +87,9 @@ impl Action {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with a `value`")]
 pub struct AppendBody {
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub key_base64: Option<String>,
     pub value: Box<RawValue>,
 }

@@ -5,6 +5,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
 
+use super::strict::parse_error;
 use super::{Body, take_complete_bytes};
 use crate::pretty::indented;
 use crate::problem::{PROBLEM_JSON, Problem};
@@ -91,13 +92,7 @@ pub fn pretty(mut response: Response<Body>) -> Response<Body> {
 /// 400 with line and column.
 pub fn parse_json<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Problem> {
     let bytes = if bytes.is_empty() { b"{}" } else { bytes };
-    serde_json::from_slice(bytes).map_err(|error| {
-        let what = if error.is_data() { "Unexpected JSON" } else { "Malformed JSON" };
-        Problem::bad_request(what)
-            .detail(error.to_string())
-            .member("line", error.line())
-            .member("column", error.column())
-    })
+    serde_json::from_slice(bytes).map_err(|error| parse_error(&error))
 }
 
 /// Checks that the `Content-Type` is JSON or absent.

@@ -8,6 +8,7 @@ mod json;
 mod observed;
 mod request;
 mod response;
+mod strict;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +35,7 @@ pub use self::observed::BodyObserver;
 pub(super) use self::request::reserve_message;
 pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read, read_json};
 pub use self::response::within_budget;
+pub use self::strict::{parse_object, parse_request};
 use super::sse::EventStream;
 
 /// A body of up to this many bytes is not charged to a memory budget. Most bodies are shorter, and

@@ -12,7 +12,7 @@ fn an_option_that_a_call_would_ignore_is_refused_and_changes_nothing() {
     let cluster = start();
     let (client, port) = (cluster.client(1), cluster.node("client1").api_port);
     let old = put(&client, "a", "old")["revision"].clone();
-    let new = put(&client, "a?unknown=1&timeout_ms=1m", "new")["revision"].clone();
+    let new = put(&client, "a?timeout_ms=1m", "new")["revision"].clone();
     for (method, path, option) in [
         ("PUT", "/keys/a?ttl=1".to_owned(), "ttl"),
         ("PUT", "/keys/a?%74tl=1".to_owned(), "ttl"),
@@ -34,28 +34,6 @@ fn an_option_that_a_call_would_ignore_is_refused_and_changes_nothing() {
     }
     let found = client.get("/keys/a").unwrap().json;
     assert_eq!((&found["value"], &found["revision"]), (&json!("new"), &new));
-}
-
-#[test]
-fn a_condition_in_a_body_is_refused_and_other_fields_are_ignored() {
-    let cluster = start();
-    let (client, port) = (cluster.client(1), cluster.node("client1").api_port);
-    put(&client, "a", "old");
-    for (method, path, body) in [
-        ("POST", "/send", r#"{"value":1,"if":1}"#),
-        ("POST", "/send", r#"{"values":[1,2],"if":1}"#),
-        ("POST", "/send", r#"{"expected_index": 7, "value": 1}"#),
-        ("POST", "/leases", r#"{"ttl": 5, "if": [{}]}"#),
-        ("POST", "/revision", r#"{"above": 5, "if": [{}]}"#),
-        ("DELETE", "/keys/a", r#"{"ifRevision": 1}"#),
-        ("DELETE", "/keys?prefix=a", r#"{"if": [{}]}"#),
-        ("DELETE", "/leases/7", r#"{"if": [{}]}"#),
-    ] {
-        raw::call(port, method, path, &[], body.as_bytes()).problem(400, "Unsupported option");
-    }
-    let plain = json!({ "value": { "if": 1 }, "version": 2, "if": null, "client_id": 9 });
-    assert_eq!(client.post("/send", &plain).unwrap().json["index"], 1);
-    assert_eq!(client.get("/keys/a").unwrap().json["value"], "old");
 }
 
 #[test]

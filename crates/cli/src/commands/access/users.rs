@@ -113,7 +113,10 @@ async fn rotate_token(
     env: &Env,
 ) -> Result<(), Failure> {
     let token = (!finish).then(generate_secret);
-    let body = json!({ "sha256": token.as_deref().map(Entry::hash_of), "finish": finish });
+    let body = match &token {
+        Some(token) => json!({ "sha256": Entry::hash_of(token) }),
+        None => json!({ "finish": true }),
+    };
     let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
     let done = connect(gateways, env)
         .await?

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use paxosd_client::internal::{Action, TxnBody};
 use paxosd_client::{OpResult, Txn, TxnResult};
 use paxosd_config::Env;
-use serde_json::Value;
+use paxosd_http::body::parse_request;
 
 use crate::args::TxnArgs;
 use crate::connect::client::hints::write_failure;
@@ -41,32 +41,10 @@ fn read_transaction(given: String) -> Result<TxnBody, Failure> {
     } else {
         given
     };
-    let text = text.trim_start_matches('\u{feff}').trim();
-    let wrong = |why: String| {
-        Failure::new(Exit::Usage, format!("invalid transaction: {why}"))
+    parse_request(text.as_bytes()).map_err(|problem| {
+        Failure::new(Exit::Usage, format!("invalid transaction: {}", problem.explanation()))
             .hint("`paxosd help txn` has an example; for a file, write `paxosd txn - < FILE`")
-    };
-    // Serde would also accept an array as the fields of the struct.
-    if !text.starts_with('{') {
-        return Err(wrong("it must be a JSON object".to_owned()));
-    }
-    let body = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    warn_of_null_conditions(text);
-    Ok(body)
-}
-
-/// Warns about each `null` in a condition. A script that has failed to look up a revision writes
-/// `null`, which silently disables that condition.
-fn warn_of_null_conditions(text: &str) {
-    let txn: Value = serde_json::from_str(text).unwrap_or_default();
-    let conditions = txn.get("if").and_then(Value::as_array).into_iter().flatten();
-    for (name, _) in
-        conditions.filter_map(Value::as_object).flatten().filter(|field| field.1.is_null())
-    {
-        output::print_to_stderr(&format!(
-            "warning: `{name}` of a condition is null, so it is not checked"
-        ));
-    }
+    })
 }
 
 /// Returns a summary line, followed by the result of each operation as tab-separated fields.
