@@ -1,9 +1,11 @@
 //! The report on the cluster's status: the JSON document of `GET /cluster` and of `paxosd status`.
 
+use std::collections::BTreeMap;
+
 use paxosd_core::types::Role;
 use serde::{Deserialize, Serialize};
 
-use super::capacity::{Disk, KeyStore};
+use super::capacity::{Disk, KeyStore, ListSize};
 
 /// The state of a cluster. Fields that an older version does not send get their defaults.
 ///
@@ -28,6 +30,8 @@ pub struct Cluster {
     /// How many of the member learners are healthy. Acceptors only trim slots that a majority of
     /// these learners has stored. Older versions do not send this field.
     pub learners: Option<Votes>,
+    /// The size of each learner's list, by the name of the learner.
+    pub lists: BTreeMap<String, ListSize>,
     /// The name of the cluster.
     pub cluster: String,
     /// The epoch of the cluster, if a node knows it.

@@ -55,7 +55,7 @@ pub use controller::{ControllerReport, ControllerState};
 pub use edit::PendingEdit;
 pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
-pub use findings::{SLOW_SYNC_MS, WRITES_WAIT_KIND};
+pub use findings::SLOW_SYNC_MS;
 pub use hosts::own_slow_lookups;
 pub use live::{Live, Source};
 pub use logins::{FailingLogins, Opening};

@@ -1,6 +1,5 @@
 //! Shares one survey per second, and one stream of events, among all callers of `/cluster`.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,13 +8,11 @@ use hyper::{Response, StatusCode};
 use parking_lot::Mutex;
 use paxosd_http::body::{BodySender, json_bytes, with_ok};
 use paxosd_http::{Body, HttpClient, sse};
-use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::capacity::ListSize;
 use super::events::EventCollector;
 use super::feed::EventFeed;
 use super::{Cluster, Plan, Surveyor, Target};
@@ -53,18 +50,9 @@ pub(super) struct SurveySnapshot {
 /// which callers cannot append list values.
 const NULL_SEND_SUFFIX: &str = "null}";
 
-/// The JSON of a report. [`Cluster`] is exported and cannot grow, so newer fields stand here.
-#[derive(Serialize)]
-struct ReportJson<'a> {
-    /// The size of each learner's list, by the name of the learner.
-    lists: BTreeMap<&'a str, ListSize>,
-    #[serde(flatten)]
-    cluster: &'a Cluster,
-}
-
 impl SurveySnapshot {
-    fn new(cluster: Cluster, lists: BTreeMap<&str, ListSize>, targets: Vec<Target>) -> Self {
-        let json = with_ok(true, &ReportJson { lists, cluster: &cluster });
+    fn new(cluster: Cluster, targets: Vec<Target>) -> Self {
+        let json = with_ok(true, &cluster);
         let json = String::from_utf8(json).unwrap_or_default();
         let json = json.strip_suffix(NULL_SEND_SUFFIX).unwrap_or(&json).to_owned();
         Self { cluster, targets, json_without_send_field: json }
@@ -187,7 +175,7 @@ impl<S: Source> Live<S> {
             let plan = live.source.plan().await;
             let (surveyor, last) = &mut *surveys;
             let cluster = surveyor.look(&plan).await;
-            let survey = Arc::new(SurveySnapshot::new(cluster, surveyor.list_sizes(), plan.nodes));
+            let survey = Arc::new(SurveySnapshot::new(cluster, plan.nodes));
             *last = Some((begun, Arc::clone(&survey)));
             survey
         });

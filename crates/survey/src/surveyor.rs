@@ -85,12 +85,6 @@ impl Surveyor {
         cluster
     }
 
-    /// Returns the size of each learner's list in the last survey, by the name of the learner.
-    pub(super) fn list_sizes(&self) -> BTreeMap<&str, ListSize> {
-        let states = self.previous_reports.values().map(|report| &report.state);
-        states.filter_map(|state| Some((state.name.as_str(), state.list?))).collect()
-    }
-
     /// Queries all nodes again with a longer timeout if a slow network may explain the missing
     /// responses. Otherwise returns `nodes` unchanged.
     async fn retry_if_network_is_slow(
@@ -181,6 +175,7 @@ impl Surveyor {
             nodes: nodes.iter().map(|node| node_entry(node, &activity)).collect(),
             machines: plan.machines.clone(),
             machines_in_log: view.newest_machine_table().is_some(),
+            lists: nodes.iter().filter_map(list_size).collect(),
             learners: Some(count_members(&nodes, Role::Learner)),
             keys: view.newest_key_store_usage(),
             archive: view.newest_archive_report(),
@@ -283,6 +278,12 @@ fn node_entry(node: &QueriedNode, activity: &BTreeMap<NodeId, NodeActivity>) -> 
     let activity = activity.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
     let sync_ms = activity.and_then(|activity| activity.syncs.quantile_ms(0.5));
     Node { sync_ms, ..node.to_report_entry() }
+}
+
+/// Returns the name of a learner and the size of its list.
+fn list_size(node: &QueriedNode) -> Option<(String, ListSize)> {
+    let state = node.state()?;
+    Some((state.name.clone(), state.list?))
 }
 
 #[cfg(test)]

@@ -1,15 +1,9 @@
 //! Findings from the report of the Kubernetes controller: an edit of the `ConfigMap` that is not
 //! applied yet, and a controller that has stopped.
 
-use super::{ClusterView, Findings, Kind};
-use crate::cluster::{Finding, Severity};
+use super::{ClusterView, Findings, Kind, finding};
+use crate::cluster::Finding;
 use crate::{ControllerReport, ControllerState};
-
-// The identifiers of the findings. The released enum `Kind` cannot gain a variant.
-const CONTROLLER_DOWN: &str = "controller_down";
-const CONTROLLER_REJECTED: &str = "controller_rejected";
-const CONTROLLER_WAITING: &str = "controller_waiting";
-const CONTROLLER_WORKING: &str = "controller_working";
 
 /// The controller counts as stopped if its heartbeat is older than this. It writes one each minute,
 /// and a kubelet may pass the report on 90 seconds late.
@@ -23,17 +17,11 @@ impl ClusterView<'_> {
         if report.age_s > HEARTBEAT_AGE_MAX_S {
             return found.confirmed.push(stopped_finding(report));
         }
-        let (kind, severity, text) = match report.present_state() {
+        let (kind, text) = match report.present_state() {
             None | Some(ControllerState::Applied) => return,
-            Some(ControllerState::InProgress) => {
-                (CONTROLLER_WORKING, Severity::Info, "is applying")
-            }
-            Some(ControllerState::Waiting) => {
-                (CONTROLLER_WAITING, Severity::Warning, "cannot continue with")
-            }
-            Some(ControllerState::Rejected) => {
-                (CONTROLLER_REJECTED, Severity::Warning, "has rejected")
-            }
+            Some(ControllerState::InProgress) => (Kind::ControllerWorking, "is applying"),
+            Some(ControllerState::Waiting) => (Kind::ControllerWaiting, "cannot continue with"),
+            Some(ControllerState::Rejected) => (Kind::ControllerRejected, "has rejected"),
         };
         let text = format!("The controller {text} the edit of the ConfigMap.");
         let advice = report.reason.clone();
@@ -43,14 +31,7 @@ impl ClusterView<'_> {
                 refused.text = format!("{} {text}", refused.text);
                 refused.advice = advice;
             }
-            Some(_) | None => found.confirmed.push(Finding {
-                kind: kind.to_owned(),
-                severity,
-                nodes: Vec::new(),
-                text,
-                advice,
-                value: None,
-            }),
+            Some(_) | None => found.confirmed.push(finding(kind, &[], text, advice)),
         }
     }
 
@@ -88,15 +69,9 @@ impl ClusterView<'_> {
 
 fn stopped_finding(report: &ControllerReport) -> Finding {
     let minutes = report.age_s / 60;
-    Finding {
-        kind: CONTROLLER_DOWN.to_owned(),
-        severity: Severity::Warning,
-        nodes: Vec::new(),
-        text: format!("The controller is not running: its last report is {minutes} minutes old."),
-        advice: "The cluster serves without the controller, but an edit of the ConfigMap does not \
-                 create, stop or restart any node. `kubectl -n paxos describe pod \
-                 paxos-controller-0` shows more."
-            .to_owned(),
-        value: Some(minutes),
-    }
+    let text = format!("The controller is not running: its last report is {minutes} minutes old.");
+    let advice = "The cluster serves without the controller, but an edit of the ConfigMap does not \
+                  create, stop or restart any node. `kubectl -n paxos describe pod \
+                  paxos-controller-0` shows more.";
+    finding(Kind::ControllerDown, &[], text, advice).with_value(minutes)
 }

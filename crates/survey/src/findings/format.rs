@@ -6,9 +6,6 @@ use super::{ClusterView, Kind, finding};
 use crate::ask::QueriedNode;
 use crate::cluster::Finding;
 
-/// The identifier of the finding. The released enum [`Kind`] cannot gain a variant.
-const FORMAT_HELD: &str = "format_held";
-
 impl ClusterView<'_> {
     /// Names the nodes that hold the format version back, although another node allows a newer
     /// one. Nothing is reported if all nodes hold it back, because that is how an operator keeps
@@ -35,8 +32,7 @@ impl ClusterView<'_> {
             (format!("{subject} {allows} no newer one"), advice)
         };
         let text = format!("The format stays at version {in_force}, because {reason}.");
-        let held = finding(Kind::ConfigDiffers, &nodes, text, advice).with_value(in_force.into());
-        Some(Finding { kind: FORMAT_HELD.to_owned(), ..held })
+        Some(finding(Kind::FormatHeld, &nodes, text, advice).with_value(in_force.into()))
     }
 
     /// Returns the unresponsive nodes for which the leader waits before it raises the format

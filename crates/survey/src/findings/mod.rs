@@ -59,7 +59,6 @@ use std::collections::BTreeMap;
 use paxosd_core::types::{NodeId, Role};
 
 pub(super) use self::credentials::Credentials;
-pub use self::network::WRITES_WAIT_KIND;
 pub use self::slowness::SLOW_SYNC_MS;
 use super::ask::QueriedNode;
 use super::cluster::{Finding, Severity, Votes};
@@ -221,6 +220,26 @@ kinds! {
     /// A machine has not completed a membership change: it has not started, does not vote yet, or
     /// does not respond at its new address yet.
     MemberWaits = "member_waits", Warning;
+    /// The Kubernetes controller has stopped reporting.
+    ControllerDown = "controller_down", Warning;
+    /// The controller has rejected the edit of the ConfigMap.
+    ControllerRejected = "controller_rejected", Warning;
+    /// The controller cannot continue with the edit of the ConfigMap.
+    ControllerWaiting = "controller_waiting", Warning;
+    /// The controller is applying the edit of the ConfigMap.
+    ControllerWorking = "controller_working", Info;
+    /// Some nodes keep the format version from rising.
+    FormatHeld = "format_held", Info;
+    /// The leader is much farther from a quorum than another proposer.
+    LeaderFar = "leader_far", Info;
+    /// Writes queue up at a node.
+    WritesWait = "writes_wait", Warning;
+    /// A learner has started without data after a failed restore.
+    RestoreFailed = "restore_failed", Warning;
+    /// A process does not run for long moments.
+    ProcessStalls = "process_stalls", Warning;
+    /// Links lose packets.
+    PacketLoss = "packet_loss", Warning;
 }
 
 /// The problems that the checks have found after one round of queries to all nodes.

@@ -5,18 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::words::{command_argument, join_names};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{NodeState, QueriedNode};
-use crate::cluster::{Finding, Severity};
+use crate::cluster::Finding;
 use crate::hosts;
 
 /// Corrupted bytes on a link cause a warning for this many seconds.
 const WARN_AFTER_LINK_CORRUPTION_FOR_S: u64 = 600;
-
-/// The identifier under which a leader that is far from its quorum is reported. This constant and
-/// `WRITES_WAIT_KIND` are not variants of [`Kind`], because a new variant would break code that
-/// matches that enum exhaustively.
-const LEADER_FAR_KIND: &str = "leader_far";
-/// The finding kind for writes that queue up at a node.
-pub const WRITES_WAIT_KIND: &str = "writes_wait";
 
 /// A change of leader is suggested only if the leader's round trip to a quorum is at least twice
 /// that of another proposer, plus this many milliseconds.
@@ -41,8 +34,8 @@ impl ClusterView<'_> {
         let (ms, node) = backlogs.max_by_key(|it| it.0)?;
         let name = &node.target.name;
         self.leader.is_some().then(|| Finding {
-            kind: WRITES_WAIT_KIND.to_owned(),
-            severity: Severity::Warning,
+            kind: Kind::WritesWait.word().to_owned(),
+            severity: Kind::WritesWait.severity(),
             nodes: vec![name.clone()],
             text: format!("Writes queue at {name}, and those on their way take {ms} ms."),
             advice: "Callers write more than the links or disks carry. Write less or smaller \
@@ -83,8 +76,8 @@ impl ClusterView<'_> {
             )
         };
         Some(Finding {
-            kind: LEADER_FAR_KIND.to_owned(),
-            severity: Severity::Info,
+            kind: Kind::LeaderFar.word().to_owned(),
+            severity: Kind::LeaderFar.severity(),
             nodes: vec![far.clone()],
             text: format!(
                 "The leader {far} is {far_ms} ms from a quorum, and {near} only {near_ms} ms."

@@ -4,14 +4,10 @@ use std::collections::BTreeMap;
 
 use paxosd_core::types::Role;
 
-use super::words::{join_names, node_names, singular_or_plural};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
 use crate::ask::QueriedNode;
-use crate::cluster::{Finding, Severity};
-
-/// The finding kind for a learner that has started without data after a failed restore. It is not a
-/// variant of [`Kind`], because a new variant would break code that matches that enum exhaustively.
-const RESTORE_FAILED_KIND: &str = "restore_failed";
+use crate::cluster::Finding;
 
 impl ClusterView<'_> {
     /// Returns a warning if learners have started without data after a failed restore.
@@ -31,14 +27,7 @@ impl ClusterView<'_> {
              again. If the cluster does not need that data, delete {note} on {}.",
             singular_or_plural(&nodes, "that machine", "these machines")
         );
-        Some(Finding {
-            kind: RESTORE_FAILED_KIND.to_owned(),
-            severity: Severity::Warning,
-            nodes: node_names(&nodes),
-            text,
-            advice,
-            value: None,
-        })
+        Some(finding(Kind::RestoreFailed, &nodes, text, advice))
     }
 
     /// Explains why no cluster has formed, if learners were restored from different backups or with

@@ -9,17 +9,12 @@ use std::collections::BTreeMap;
 
 use paxosd_core::types::Role;
 
-use super::words::{join_with_conjunction, node_names};
+use super::words::join_with_conjunction;
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::QueriedNode;
-use crate::cluster::{Finding, Severity};
+use crate::cluster::Finding;
 use crate::measured::count_as_f64;
 use crate::slowness::{LinkLoss, Stalls, Throttling};
-
-/// The identifiers of two kinds of findings. They are not variants of [`Kind`], because a new
-/// variant would break code that matches that enum exhaustively.
-pub(super) const PROCESS_STALLS_KIND: &str = "process_stalls";
-pub(super) const PACKET_LOSS_KIND: &str = "packet_loss";
 
 /// An acceptor's disk is slow if its median sync takes at least this long.
 pub const SLOW_SYNC_MS: u64 = 200;
@@ -170,7 +165,7 @@ impl ClusterView<'_> {
                 let advice = "Look for swapping, for an overloaded hypervisor, and for snapshots \
                               or other tools that freeze the process.";
                 return Some(self.warning(
-                    PROCESS_STALLS_KIND,
+                    Kind::ProcessStalls,
                     &[name],
                     text,
                     advice,
@@ -180,7 +175,7 @@ impl ClusterView<'_> {
             None => return None,
         };
         let text = format!("{name} stalls: its timers fire {ms} ms late, and {cause}.");
-        Some(self.warning(PROCESS_STALLS_KIND, &[name], text, advice, ms))
+        Some(self.warning(Kind::ProcessStalls, &[name], text, advice, ms))
     }
 
     /// Reports the lossy links. The links that share a machine get one finding, which begins with
@@ -208,7 +203,7 @@ impl ClusterView<'_> {
                 "Each lost packet delays the messages behind it. Check the network cards, cables \
                  and switches {place}, and whether other traffic fills the network."
             );
-            findings.push(self.warning(PACKET_LOSS_KIND, &names, text, &advice, percent));
+            findings.push(self.warning(Kind::PacketLoss, &names, text, &advice, percent));
         }
         findings
     }
@@ -243,7 +238,7 @@ impl ClusterView<'_> {
     /// Builds a warning about all nodes of the machines, or the single nodes, with these `names`.
     fn warning(
         &self,
-        kind: &str,
+        kind: Kind,
         names: &[&str],
         text: String,
         advice: &str,
@@ -253,14 +248,7 @@ impl ClusterView<'_> {
         for name in names {
             nodes.extend(self.nodes.iter().filter(|node| self.process_name(node) == *name));
         }
-        Finding {
-            kind: kind.to_owned(),
-            severity: Severity::Warning,
-            nodes: node_names(&nodes),
-            text,
-            advice: advice.to_owned(),
-            value: Some(value),
-        }
+        finding(kind, &nodes, text, advice).with_value(value)
     }
 }
 

@@ -608,10 +608,7 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let words: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
     assert_eq!(words.len(), Kind::ALL.len());
     let page = testkit::documents::read("docs/reference/findings.md");
-    let of_controller =
-        ["controller_down", "controller_rejected", "controller_waiting", "controller_working"];
-    let of_slowness = [slowness::PROCESS_STALLS_KIND, slowness::PACKET_LOSS_KIND];
-    for word in words.into_iter().chain(of_controller).chain(of_slowness) {
+    for word in words {
         assert!(page.contains(&format!("`{word}`")), "findings.md does not explain {word}");
         let portuguese = testkit::documents::read("crates/api/src/page/portuguese.js");
         assert!(

@@ -4,7 +4,7 @@ use paxosd_config::{Config, Env};
 use paxosd_storage::member_table;
 use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::top::Sort;
-use paxosd_survey::{Cluster, Kind, WRITES_WAIT_KIND};
+use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
 
 use crate::args::{WhyArgs, WhyFormat};
@@ -62,7 +62,7 @@ async fn name_heaviest_users(nodes: &Nodes, findings: &mut [Finding]) {
     let store_kinds = [Kind::StoreFull, Kind::StoreFilling].map(Kind::word);
     let disk_kinds = [Kind::JournalsFull, Kind::JournalsFilling, Kind::DiskFull, Kind::DiskFilling]
         .map(Kind::word);
-    let load_kinds = [&disk_kinds[..], &[WRITES_WAIT_KIND]].concat();
+    let load_kinds = [&disk_kinds[..], &[Kind::WritesWait.word()]].concat();
     for (kinds, sort) in [(&store_kinds[..], Sort::Size), (&load_kinds[..], Sort::Writes)] {
         let is_affected = |finding: &Finding| kinds.contains(&finding.kind.as_str());
         if findings.iter().any(is_affected)
