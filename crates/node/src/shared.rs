@@ -450,7 +450,8 @@ mod tests {
     fn see_and_count(shared: &Shared, ballot: Ballot) -> Option<u64> {
         shared.see_leader(ballot);
         let value = |line: &str| line.strip_prefix("paxosd_leader_changes_total ")?.parse().ok();
-        shared.metrics.text().lines().find_map(value)
+        let text = shared.metrics.text(crate::metrics::TextFormat::OpenMetrics, None);
+        text.lines().find_map(value)
     }
 
     fn prepared_node(election_timeout_ms: u64) -> PreparedNode {

@@ -1,25 +1,18 @@
-//! Writes metrics in the format that a scraper accepts: `OpenMetrics`, or the older text format of
-//! Prometheus.
+//! Chooses the format of the metrics that a scraper accepts.
 
 use hyper::Response;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, VARY};
 use paxosd_http::Body;
+use paxosd_node::metrics::TextFormat;
 
 const OPEN_METRICS_CONTENT_TYPE: &str =
     "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_TEXT_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Returns a response with `metrics`, which must be in the `OpenMetrics` format. Converts them to
-/// the text format if the `Accept` header prefers that.
-///
-/// A caller without a preference gets `OpenMetrics`, which older nodes send too. If
-/// `defaults_to_text_format` is set, such a caller gets the text format instead. A node sets that
-/// flag when it also exports etcd's metrics.
-pub(super) fn metrics_response(
-    request: &HeaderMap,
-    metrics: String,
-    defaults_to_text_format: bool,
-) -> Response<Body> {
+/// Returns the format that the `Accept` header prefers. A caller without a preference gets
+/// `OpenMetrics`, unless `defaults_to_text_format` is set. A node sets that flag when it also
+/// exports etcd's metrics.
+pub(super) fn preferred_format(request: &HeaderMap, defaults_to_text_format: bool) -> TextFormat {
     let text_quality = accept_quality(request, "text/plain");
     let open_metrics_quality = accept_quality(request, "application/openmetrics-text");
     let prefers_text = if defaults_to_text_format {
@@ -27,10 +20,14 @@ pub(super) fn metrics_response(
     } else {
         text_quality > open_metrics_quality
     };
-    let (kind, text) = if prefers_text {
-        (PROMETHEUS_TEXT_CONTENT_TYPE, to_text_format(&metrics))
-    } else {
-        (OPEN_METRICS_CONTENT_TYPE, metrics)
+    if prefers_text { TextFormat::Prometheus } else { TextFormat::OpenMetrics }
+}
+
+/// Returns a response with the metrics in `text`, which has this `format`.
+pub(super) fn metrics_response(format: TextFormat, text: String) -> Response<Body> {
+    let kind = match format {
+        TextFormat::OpenMetrics => OPEN_METRICS_CONTENT_TYPE,
+        TextFormat::Prometheus => PROMETHEUS_TEXT_CONTENT_TYPE,
     };
     let mut response = Response::new(Body::full(text));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
@@ -51,29 +48,6 @@ fn accept_quality(headers: &HeaderMap, media_type: &str) -> f32 {
     qualities.fold(0.0, f32::max)
 }
 
-/// Converts `OpenMetrics` to the text format of Prometheus. The samples are the same in both. But
-/// the text format has no type `info`, and its comments use the full name of a sample.
-fn to_text_format(metrics: &str) -> String {
-    let mut lines = Vec::new();
-    let mut help = "";
-    for line in metrics.lines() {
-        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
-            ["#", "HELP", _, text] => help = text,
-            ["#", "TYPE", name, kind] => {
-                let (suffix, kind) = match kind {
-                    "counter" => ("_total", kind),
-                    "info" => ("_info", "gauge"),
-                    _ => ("", kind),
-                };
-                lines.push(format!("# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}\n"));
-            }
-            ["#", ..] => {}
-            _ => lines.push(format!("{line}\n")),
-        }
-    }
-    lines.concat()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,17 +65,8 @@ mod tests {
             ("*/*", OPEN_METRICS_CONTENT_TYPE),
         ] {
             let headers = [(ACCEPT, HeaderValue::from_static(accept))].into_iter().collect();
-            let response = metrics_response(&headers, String::new(), false);
+            let response = metrics_response(preferred_format(&headers, false), String::new());
             assert_eq!(response.headers()[CONTENT_TYPE], kind, "{accept}");
         }
-    }
-
-    #[test]
-    fn the_text_format_names_each_sample_in_full() {
-        let open = "# HELP a An a.\n# TYPE a info\na_info{v=\"1\"} 1\n\
-                    # HELP b A b.\n# TYPE b counter\n# UNIT b seconds\nb_total 2\n# EOF\n";
-        let text = "# HELP a_info An a.\n# TYPE a_info gauge\na_info{v=\"1\"} 1\n\
-                    # HELP b_total A b.\n# TYPE b_total counter\nb_total 2\n";
-        assert_eq!(to_text_format(open), text);
     }
 }

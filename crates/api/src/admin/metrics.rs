@@ -6,7 +6,7 @@ use paxosd_core::types::Role;
 use paxosd_http::Body;
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::capacity::key_store;
-use paxosd_node::metrics::etcd_text;
+use paxosd_node::metrics::etcd_registry;
 use paxosd_survey::limits::Used;
 
 use super::{AdminService, exposition};
@@ -83,14 +83,13 @@ impl AdminService {
             metrics.queue("commands_open", status.gateway.in_flight);
         }
         let config = self.shared.config();
-        let mut text = metrics.text();
         // A machine runs four nodes, one for each role. Only its client node exports etcd's
         // metrics, on behalf of all four.
-        if config.etcd.metrics
-            && (config.machines.is_empty() || self.shared.me.role == Role::Client)
-        {
-            text.insert_str(0, &etcd_text(&self.shared, &self.roles).await);
-        }
-        exposition::metrics_response(request, text, config.etcd.metrics)
+        let exports_etcd = config.etcd.metrics
+            && (config.machines.is_empty() || self.shared.me.role == Role::Client);
+        let etcd =
+            if exports_etcd { Some(etcd_registry(&self.shared, &self.roles).await) } else { None };
+        let format = exposition::preferred_format(request, config.etcd.metrics);
+        exposition::metrics_response(format, metrics.text(format, etcd.as_ref()))
     }
 }

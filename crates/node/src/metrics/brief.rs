@@ -67,7 +67,7 @@ mod tests {
         let metrics = Metrics::new(&config.nodes[0]);
         metrics.read(Duration::from_millis(3));
         metrics.config_runs(7);
-        let all = metrics.text();
+        let all = metrics.text(crate::metrics::TextFormat::OpenMetrics, None);
         let brief = metrics.brief();
         let typed = serde_json::to_string(&metrics.measured()).unwrap();
         assert_eq!(serde_json::from_str::<Measured>(&typed).unwrap(), Measured::read(&all));

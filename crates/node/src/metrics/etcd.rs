@@ -2,7 +2,6 @@
 //! has no equivalent are omitted.
 
 use paxosd_core::paxos::state_machine::Outcome;
-use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
@@ -15,8 +14,8 @@ use crate::{Roles, Shared};
 const FAILED_PROPOSAL_OUTCOMES: [Outcome; 3] =
     [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
 
-/// Returns etcd's metrics in the `OpenMetrics` format, without the final `# EOF` line.
-pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
+/// Returns etcd's metrics, with their present values.
+pub async fn etcd_registry(shared: &Shared, roles: &Roles) -> Registry {
     let metrics = &shared.metrics;
     let mut registry = Registry::default();
     for (name, help, value) in etcd_gauge_values(shared, roles).await {
@@ -39,8 +38,7 @@ pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
     }
     shared.neighbours.traffic.get_or_init(Traffic::default).register(shared, &mut registry);
     metrics.grpc.register(&mut registry);
-    let mut text = String::new();
-    if encode_registry(&mut text, &registry).is_ok() { text } else { String::new() }
+    registry
 }
 
 /// Returns the name, the help text and the current value of each gauge.

@@ -17,15 +17,13 @@ mod slowness;
 mod traffic;
 mod watches;
 
-use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use paxosd_config::NodeConfig;
 use paxosd_core::paxos::state_machine::Outcome;
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::encoding::{EncodeLabelSet, prometheus_text, text as open_metrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -38,7 +36,7 @@ pub use self::archive::ArchiveMetrics;
 pub use self::capacity::CapacityGauges;
 use self::controller::ControllerMetrics;
 use self::durations::{DurationHistogram, LastSyncs};
-pub use self::etcd::etcd_text;
+pub use self::etcd::etcd_registry;
 pub use self::files::FileMetrics;
 pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
 pub use self::handovers::HandoverMetrics;
@@ -548,19 +546,31 @@ impl Metrics {
         &self.files
     }
 
-    /// The text of `/metrics`.
+    /// Returns the text of `/metrics`. It begins with the metrics in `etcd`, if that is given.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn text(&self, format: TextFormat, etcd: Option<&Registry>) -> String {
+        let process = process::measure_process();
+        let mut registries = etcd.into_iter().chain([&self.registry, &process]);
         let mut text = String::new();
-        let encoded = encode_registry(&mut text, &self.registry);
-        if encoded.and_then(|()| encode(&mut text, &process::measure_process())).is_err() {
-            // This should not happen, because writing to a string cannot fail. Return an empty but
-            // valid page.
-            text.clear();
-            let _infallible = text.write_str("# EOF\n");
-        }
-        text
+        let encoded = match format {
+            TextFormat::OpenMetrics => registries
+                .try_for_each(|registry| open_metrics::encode_registry(&mut text, registry))
+                .and_then(|()| open_metrics::encode_eof(&mut text)),
+            TextFormat::Prometheus => {
+                registries.try_for_each(|registry| prometheus_text::encode(&mut text, registry))
+            }
+        };
+        encoded.map_or_default(|()| text)
     }
+}
+
+/// The formats in which a node writes its metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TextFormat {
+    /// `OpenMetrics` 1.0.
+    OpenMetrics,
+    /// The older text format of Prometheus, version 0.0.4.
+    Prometheus,
 }
 
 impl ConfigMetrics {
@@ -726,7 +736,7 @@ mod tests {
         let registries = format!("{:?} {:?}", metrics.registry, process::measure_process());
         let names = registries.split("Descriptor { name: \"").skip(1);
         let in_code = names.filter_map(|rest| rest.split('"').next());
-        let text = metrics.text();
+        let text = metrics.text(TextFormat::OpenMetrics, None);
         let collected = text.split("# TYPE paxosd_").skip(1).filter_map(|it| it.split(' ').next());
         let in_code = in_code.chain(collected).map(stem);
 
