@@ -30,7 +30,7 @@ mod serving;
 pub(crate) mod site;
 pub(crate) mod slow;
 mod starts;
-mod stored;
+pub(crate) mod stored;
 mod stored_rotation;
 mod stored_table;
 mod tokens;

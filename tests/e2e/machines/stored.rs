@@ -72,7 +72,7 @@ fn an_archive_of_the_fourth_release_is_restored_with_its_users() {
 }
 
 /// A site with the files of the archive `name`, and the member that they belong to.
-pub(super) fn unpack(name: &str) -> (Site, Member) {
+pub(crate) fn unpack(name: &str) -> (Site, Member) {
     let mut site = Site::new();
     tar(&["-xzf", &archive(name)], &site.path(""));
     let [member] = Member::all(&mut site, "m", "http");

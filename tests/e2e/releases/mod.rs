@@ -3,4 +3,6 @@
 mod format_max;
 mod newer;
 pub(crate) mod stored;
+mod stored_callers;
+mod stored_logs;
 mod upgrade;

@@ -2,8 +2,9 @@
 //!
 //! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and so on. Each
 //! has the directories of acceptors and learners, and `answers.json`: what their cluster answered.
-//! `machines/stored*.rs` have the data of `paxosd etcd`. To make them again:
-//! `tests/support/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
+//! `stored_*.rs` have more data of clusters, and `machines/stored*.rs` and `takeover/stored.rs` have
+//! that of `paxosd etcd`. The `make_…` tests record how the data was made. To make an archive again,
+//! build its release with `tests/support/released.sh COMMIT`, and run its test with `--ignored`.
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +37,7 @@ const IDEMPOTENCY_WINDOW: u64 = 60;
 const ANSWERS: &str = "answers.json";
 
 /// The file in an archive with a backup.
-const BACKUP: &str = "old.backup";
+pub(super) const BACKUP: &str = "old.backup";
 
 pub(crate) fn archive(name: &str) -> String {
     format!("{}/tests/e2e/releases/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
@@ -55,7 +56,7 @@ pub(crate) fn tar(arguments: &[&str], dir: &Path) {
 }
 
 /// The directories of the nodes that store something.
-fn directories(cluster: &Cluster) -> Vec<String> {
+pub(super) fn directories(cluster: &Cluster) -> Vec<String> {
     [Role::Acceptor, Role::Learner].iter().flat_map(|role| cluster.names_of(*role)).collect()
 }
 
@@ -93,7 +94,7 @@ fn make_the_stored_data() {
     let client = cluster.client(1);
     let mut requests = Vec::new();
     for number in 0..100 {
-        let value = format!("{number}: {}", "x".repeat(number * 97 % 9000));
+        let value = long_value(number);
         let answer = client.send_as(&format!("order-{number}"), &value).unwrap().json;
         requests.push(answer["request_id"].as_str().unwrap().to_owned());
     }
@@ -112,10 +113,20 @@ fn make_the_stored_data() {
     pack(&mut cluster, "stored", &answers, &[]);
 }
 
-/// Stops the cluster, and puts its directories, `answers` and `more` files into an archive.
-fn pack(cluster: &mut Cluster, name: &str, answers: &Value, more: &[&str]) {
+/// Starts all nodes with the program of `release`, and waits for the format version.
+pub(super) fn start_release(cluster: &mut Cluster, release: &str) {
+    let program = released::program(release);
+    cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
+    cluster.start_all();
+    cluster.wait_for_format();
+}
+
+/// Stops the nodes that run, and puts the directories, `answers` and `more` files into an archive.
+pub(super) fn pack(cluster: &mut Cluster, name: &str, answers: &Value, more: &[&str]) {
     for name in cluster.names() {
-        cluster.terminate(&name);
+        if cluster.running.contains_key(&name) {
+            cluster.terminate(&name);
+        }
     }
     fs::write(cluster.data_dir().join(ANSWERS), answers.to_string()).unwrap();
     let (archive, directories) = (archive(name), directories(cluster));
@@ -125,7 +136,7 @@ fn pack(cluster: &mut Cluster, name: &str, answers: &Value, more: &[&str]) {
 }
 
 /// Puts the files of an archive into the directory of a cluster, and returns its answers.
-fn unpack(cluster: &Cluster, name: &str) -> Value {
+pub(super) fn unpack(cluster: &Cluster, name: &str) -> Value {
     tar(&["-xzf", &archive(name)], cluster.data_dir());
     serde_json::from_slice(&fs::read(cluster.data_dir().join(ANSWERS)).unwrap()).unwrap()
 }
@@ -148,6 +159,85 @@ fn what_the_first_release_stored_opens_whole() {
     let next = u64::try_from(values.len()).unwrap() + 1;
     assert_eq!(client.send_as("order-0", values[0].as_str().unwrap()).unwrap().json["index"], next);
     assert_eq!(cluster.agreed_values(&["learner1", "learner2"]).len(), values.len() + 1);
+}
+
+#[test]
+#[ignore = "it writes the data that other tests read"]
+fn make_the_stored_data_of_the_formats_2_to_4() {
+    for format in 2..=4 {
+        make_data_without_keys(format);
+    }
+}
+
+/// Format 3 adds changes of the members, and format 4 adds the deletion of old values.
+fn make_data_without_keys(format: u64) {
+    let mut cluster = Cluster::prepare(|config| {
+        configure_format(config, format);
+        config.cluster.format_max = format;
+    });
+    start_release(&mut cluster, released::SEVENTH);
+    for number in 0..100 {
+        let response = cluster.client(1).send_as(&format!("order-{number}"), &long_value(number));
+        assert_eq!(response.unwrap().json["index"], number + 1);
+        if number == 50 && format >= 3 {
+            let mut remove = Command::new(released::program(released::SEVENTH));
+            remove.args(["members", "remove", "acceptor3", "--config"]).arg(cluster.config_file());
+            done(&remove.output().unwrap());
+        }
+    }
+    cluster.wait_for_one_hash(&["learner1", "learner2"]);
+    let oldest_index = cluster.poll("old values are deleted, if the format allows it", || {
+        cluster.number("learner1", "oldest_index").filter(|oldest| format < 4 || *oldest > 1)
+    });
+    let answers = json!({ "oldest_index": oldest_index, "acceptors": acceptors(&cluster) });
+    pack(&mut cluster, &format!("format-{format}"), &answers, &[]);
+}
+
+#[test]
+fn the_values_of_format_version_2_open_whole() {
+    opens_whole_without_keys(2);
+}
+
+#[test]
+fn the_members_of_format_version_3_open_whole() {
+    opens_whole_without_keys(3);
+}
+
+#[test]
+fn the_snapshots_of_format_version_4_open_whole() {
+    opens_whole_without_keys(4);
+}
+
+fn opens_whole_without_keys(format: u64) {
+    let mut cluster = Cluster::prepare(|config| {
+        configure_format(config, format);
+        config.learner.retain_values = 0;
+    });
+    let expected = unpack(&cluster, &format!("format-{format}"));
+    cluster.start_all();
+    cluster.wait_for_format();
+    assert_eq!(acceptors(&cluster), expected["acceptors"]);
+    let oldest_index = usize::try_from(expected["oldest_index"].as_u64().unwrap()).unwrap();
+    let values: Value = (oldest_index - 1..100).map(long_value).collect();
+    let page = cluster.node_caller("learner1").get(&format!("/get-values?from={oldest_index}"));
+    assert!(page.unwrap().json["values"] == values, "the values differ");
+
+    let client = cluster.client(1);
+    assert_eq!(client.send_as("order-99", &long_value(99)).unwrap().json["index"], 100);
+    assert_eq!(client.send("new").unwrap().json["index"], 101);
+    assert_eq!(client.call(Method::PUT, "/keys/a", &[], "1").unwrap().status, 200);
+    cluster.wait_for_one_hash(&["learner1", "learner2"]);
+}
+
+/// Returns a value of up to 9 kB. A hundred of them fill more than one segment.
+fn long_value(number: usize) -> String {
+    format!("{number}: {}", "x".repeat(number * 97 % 9000))
+}
+
+/// Returns the names of the acceptors that vote.
+fn acceptors(cluster: &Cluster) -> Value {
+    let members = cluster.node_caller(&cluster.leader()).get("/members").unwrap().json;
+    members["acceptors"].as_array().unwrap().iter().map(|it| it["name"].clone()).collect()
 }
 
 /// Commit 1851e32 wrote this archive, with the settings of `configure`, `retain_values: 10` and the
@@ -177,11 +267,11 @@ fn the_keys_snapshots_and_backups_of_format_version_5_open_whole() {
     );
 }
 
-/// With format 6 old values are deleted, and with format 7 they move into volumes.
+/// With the formats 4 and 6 old values are deleted, and with format 7 they move into volumes.
 fn configure_format(config: &mut Config, format: u64) {
     configure(config);
     config.cluster.name = format!("format-{format}");
-    if format == 6 {
+    if matches!(format, 4 | 6) {
         config.learner.retain_values = 10;
     }
     if format >= 9 {
@@ -287,15 +377,19 @@ fn make_the_stored_data_of_the_sixth_release() {
     make_data_with_keys(released::SIXTH, 10);
 }
 
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_seventh_release() {
+    make_data_with_keys(released::SEVENTH, 11);
+}
+
 fn make_data_with_keys(release: &str, format: u64) {
     let program = released::program(release);
     let mut cluster = Cluster::prepare(|config| {
         configure_format(config, format);
         config.cluster.format_max = format;
     });
-    cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
-    cluster.start_all();
-    cluster.wait_for_format();
+    start_release(&mut cluster, release);
     let client = cluster.client(1);
     let call = |method, path: &str, body: &str| {
         let answer = client.call(method, path, &[], body).unwrap();
@@ -304,7 +398,7 @@ fn make_data_with_keys(release: &str, format: u64) {
     call(Method::POST, "/v3/lease/grant", r#"{"ID": 7, "TTL": 3600}"#);
     call(Method::PUT, "/keys/held?lease=7", "by the lease");
     for number in 0..100 {
-        let value = format!("{number}: {}", "x".repeat(number * 97 % 9000));
+        let value = long_value(number);
         assert_eq!(client.send_as(&format!("order-{number}"), &value).unwrap().status, 200);
         call(Method::PUT, &format!("/keys/item/{}", number % 12), &format!("ä {number}"));
     }
@@ -377,6 +471,11 @@ fn what_the_sixth_release_stored_opens_whole() {
     opens_whole(10);
 }
 
+#[test]
+fn what_the_seventh_release_stored_opens_whole() {
+    opens_whole(11);
+}
+
 fn opens_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
@@ -416,6 +515,11 @@ fn a_backup_of_the_fifth_release_is_restored_whole() {
 #[test]
 fn a_backup_of_the_sixth_release_is_restored_whole() {
     is_restored_whole(10);
+}
+
+#[test]
+fn a_backup_of_the_seventh_release_is_restored_whole() {
+    is_restored_whole(11);
 }
 
 fn is_restored_whole(format: u64) {

@@ -24,6 +24,9 @@ pub(crate) const FIFTH: &str = "8d92eb22";
 /// The sixth release, version 0.4.0. It has format 10.
 pub(crate) const SIXTH: &str = "a5c74631";
 
+/// The seventh release, version 0.5.0. It has format 11.
+pub(crate) const SEVENTH: &str = "0ac8c190";
+
 /// Returns the path of a release's binary. Mark each test that calls this with
 /// `#[ignore = "needs the older releases: tests/support/released.sh"]`, or "the last two releases".
 pub(crate) fn program(commit: &str) -> PathBuf {

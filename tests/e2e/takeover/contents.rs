@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::client::{Client, items, number, revision_of};
 
 /// The contents of a store that nobody changes.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Contents {
     pub(super) revision: u64,
     /// The revision of the last compaction, or 0.
     pub(super) compacted: u64,
     /// The keys, the history, the leases, the users and the roles, each under a name.
-    pub(super) lists: BTreeMap<&'static str, Vec<Value>>,
+    pub(super) lists: BTreeMap<String, Vec<Value>>,
 }
 
 impl Contents {
@@ -39,7 +40,11 @@ impl Contents {
             ("users", users_or_roles(root, "user", "users", "name")),
             ("roles", users_or_roles(root, "role", "roles", "role")),
         ];
-        Self { revision, compacted, lists: lists.into() }
+        Self {
+            revision,
+            compacted,
+            lists: lists.map(|(name, list)| (name.to_owned(), list)).into(),
+        }
     }
 
     /// Describes the first difference from `expected`.

@@ -8,6 +8,7 @@
 //! - `rolling` replaces one member at a time, and `way_back` returns to etcd afterwards.
 //! - `refusals` has directories that must not be taken over, and `dry_run` has `--check`.
 //! - `members` has clusters whose members have changed, and `watches` has watches that resume.
+//! - `stored` opens a directory that a release has taken over.
 //!
 //! Their helpers:
 //! - `operator` starts and stops the members, and `rounds` does that in random orders.
@@ -25,6 +26,7 @@ mod oracle;
 mod refusals;
 mod rolling;
 mod rounds;
+mod stored;
 mod under_load;
 mod watches;
 mod way_back;
