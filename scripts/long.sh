@@ -63,7 +63,7 @@ fuzz() {
 # Needs what `.ci/run tools` installs.
 suites() {
     local variant
-    tests/support/released.sh
+    tests/support/released.sh 8d92eb22 a5c74631 0ac8c190
     export PAXOSD_PYTHON=$PWD/target/python/bin/python3
     for variant in TLS=1 THREADS=4 TEN=1 THREE=1; do
         env "PAXOSD_E2E_$variant" cargo test --test e2e -- --include-ignored --skip make_

@@ -27,16 +27,13 @@ pub(crate) struct Bank {
     /// The index of each event, or `None` if the conditions of its transfer did not hold.
     answered: Mutex<BTreeMap<String, Option<u64>>>,
     repeated: AtomicUsize,
-    /// By a node or a format version that does not know such transactions.
-    refused: AtomicUsize,
 }
 
-/// How many transfers were applied, how many answers repeated one, and how many were refusals.
+/// How many transfers were applied, and how many responses repeated one.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Transfers {
     pub(crate) applied: usize,
     pub(crate) repeated: usize,
-    pub(crate) refused: usize,
 }
 
 impl Bank {
@@ -77,8 +74,8 @@ impl Bank {
                     }
                     continue;
                 }
-                Ok(Ok(it)) if it.status == 400 || it.json["needs_format"] == 9 => {
-                    self.refused.fetch_add(1, Ordering::Relaxed);
+                // A new cluster has not raised its format version yet.
+                Ok(Ok(it)) if it.json["needs_format"] == 9 => {
                     record.not_applied(id);
                 }
                 Ok(Ok(HttpResponse { status: 429 | 503 | 504, .. }) | Err(_)) | Err(_) => {
@@ -105,9 +102,7 @@ impl Bank {
         for (event, index) in &*self.answered.lock().unwrap() {
             assert_eq!(indices.get(&**event), index.as_ref(), "the answer to {event} is wrong");
         }
-        let [repeated, refused] =
-            [&self.repeated, &self.refused].map(|it| it.load(Ordering::Relaxed));
-        Transfers { applied: indices.len(), repeated, refused }
+        Transfers { applied: indices.len(), repeated: self.repeated.load(Ordering::Relaxed) }
     }
 
     fn on_answer(&self, event: &str, answer: &Value) -> Option<u64> {

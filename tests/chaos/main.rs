@@ -73,14 +73,14 @@ fn the_same_is_true_with_one_process_for_each_machine() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs some minutes, and the last release: tests/support/released.sh"]
 fn the_same_is_true_beside_a_machine_of_the_last_release() {
     let mut cluster = Cluster::prepare_machines(|config| {
         change(config);
-        config.cluster.format_max = 10;
+        config.cluster.format_max = 11;
     });
     let processes = layout::machines(cluster.names());
-    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/target/released/a5c74631/paxosd");
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/target/released/0ac8c190/paxosd");
     cluster.programs.insert(processes[1].clone(), released.into());
     check(cluster, &processes);
 }
@@ -107,8 +107,6 @@ struct Run {
     /// The changes that each watcher got, and the notices of progress of all.
     watched: (usize, usize),
     transfers: Transfers,
-    /// Whether the format version in force allows them.
-    has_transfers: bool,
 }
 
 /// Hurts a cluster for `lasts` while callers use it, and judges what they were answered.
@@ -142,7 +140,6 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     });
     Run {
         transfers: bank.judge(&values, &balances),
-        has_transfers: cluster.config.cluster.format_max != 8,
         deeds,
         figures: record.figures(),
         lasted,
@@ -213,11 +210,8 @@ impl Run {
         if self.key_calls == 0 {
             doubts.push("no key was used".to_owned());
         }
-        let Transfers { applied, repeated, refused } = self.transfers;
-        assert!(self.has_transfers || applied == 0, "a transfer was applied before its format");
-        let proofs = if self.has_transfers { applied.min(repeated) } else { refused };
-        if proofs == 0 {
-            doubts.push("no transfer was applied and repeated, or refused".to_owned());
+        if self.transfers.applied == 0 || self.transfers.repeated == 0 {
+            doubts.push("no transfer was applied and repeated".to_owned());
         }
         if self.watched.0 == 0 || self.watched.1 == 0 {
             doubts.push("the watchers got no changes, or no progress".to_owned());

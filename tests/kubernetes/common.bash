@@ -28,7 +28,7 @@ export PAXOSD_BIN=$program
 # The documents whose commands the test runs, and the blocks that have run.
 pages=()
 ran=
-images=(paxos-node:{latest,0.2.0,0.6.0} registry.example.com/team/paxos-node:0.6.0)
+images=(paxos-node:{latest,0.5.0,0.6.0} registry.example.com/team/paxos-node:0.6.0)
 
 say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Changes a cluster only by edits of its ConfigMap, under load, on a real Kubernetes. Version 0.4.0
+# Changes a cluster only by edits of its ConfigMap, under load, on a real Kubernetes. Version 0.5.0
 # deploys it, and the upgrade installs the controller. No write may fail or be lost.
 #
 #   tests/kubernetes/controller.sh      PAXOSD_BIN: the paxosd to test; default the release build
@@ -8,7 +8,7 @@ set -euo pipefail
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
-release=a5c74631
+release=0ac8c190
 pages=(docs/operate/controller.md)
 # Set once the cluster has TLS and tokens.
 token=

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Changes a cluster with TLS and tokens under load, on a real Kubernetes. Version 0.3.0 deploys it,
+# Changes a cluster with TLS and tokens under load, on a real Kubernetes. Version 0.5.0 deploys it,
 # and no later command names its overlay. Each confirmed write must be there at the end.
 #
 #   tests/kubernetes/edits.sh      PAXOSD_BIN: the paxosd to test; default the release build
@@ -8,7 +8,7 @@ set -euo pipefail
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
-release=8d92eb22
+release=0ac8c190
 pages=(docs/operate/kubernetes.md)
 
 # call ADDRESS PATH OPTION...: all certificates have the name localhost.
@@ -49,11 +49,7 @@ deploy_the_release() {
 
 move_ports() { sed -i -E 's/api_port: ([3-6])00/api_port: \110/; s/_port: 8000/_port: 8100/' config/cluster.yaml; }
 
-# The pods have PORT until the upgrade.
 upgrade() {
-    move_ports
-    deploy 4
-    expect 'has the variable PORT'
     sed 's/timeout_ms: 300 /timeout_ms: 777 /' "$root/config/cluster.yaml" >config/cluster.yaml
     deploy_as_planned
     [[ $output != *'somebody has edited'* ]] || fail 'the record of the release is misread'

@@ -7,7 +7,7 @@
 set -euo pipefail
 
 # This build may download crates, so it must come before common.bash leaves the network.
-"$(dirname -- "${BASH_SOURCE[0]}")/../support/released.sh" 30bc9f6
+"$(dirname -- "${BASH_SOURCE[0]}")/../support/released.sh"
 
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
@@ -163,22 +163,22 @@ try_a_plain_cluster() {
     uninstall trial
 }
 
-# The chart and the program of version 0.2.0 become these, with another user. Then a machine is
+# The chart and the program of version 0.5.0 become these, with another user. Then a machine is
 # replaced, and tokens come.
 upgrade_the_released_chart() {
     local pod
     kubectl delete pvc -l app.kubernetes.io/instance=trial
     mkdir -p released/dist
-    git -C "$root" archive 30bc9f6 k8s/chart | tar -x -C released
-    cp "$root/target/released/30bc9f6/paxosd" released/dist/
-    docker build --quiet --tag paxos-node:0.2.0 --file Dockerfile released
-    "$KUBERNETES/cluster.sh" load paxos-node:0.2.0
-    helm install trial released/k8s/chart --set image.tag=0.2.0 --wait
+    git -C "$root" archive 0ac8c190 k8s/chart | tar -x -C released
+    cp "$root/target/released/0ac8c190/paxosd" released/dist/
+    docker build --quiet --tag paxos-node:0.5.0 --file Dockerfile released
+    "$KUBERNETES/cluster.sh" load paxos-node:0.5.0
+    helm install trial released/k8s/chart --set image.tag=0.5.0 --wait
     token=none
     start_writer "$(address_of trial)"
     upgrade trial --wait
     soon 1 kubectl get statefulset trial -o 'jsonpath={.metadata.generation}'
-    refused 'drops image.tag=0.2.0:' helm upgrade trial k8s/chart --set spread=preferred
+    refused 'drops image.tag=0.5.0:' helm upgrade trial k8s/chart --set spread=preferred
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3

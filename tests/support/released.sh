@@ -2,7 +2,7 @@
 # Builds released programs from the git history, for the tests of upgrades. It keeps them in the
 # user's cache, so each is built once for all clones, and links them to target/released/COMMIT/paxosd.
 #
-#   tests/support/released.sh [COMMIT...]      without a commit, all releases
+#   tests/support/released.sh [COMMIT...]      without a commit, the last release
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -17,7 +17,7 @@ build() {
     mv "$cache/$1/paxosd"{".$$",}
 }
 
-(($# > 0)) || set -- 6700370 d7d1685 29557ec 30bc9f6 8d92eb22 a5c74631
+(($# > 0)) || set -- 0ac8c190
 for released in "$@"; do
     [[ -x $cache/$released/paxosd ]] || build "$released"
     mkdir -p "target/released/$released"

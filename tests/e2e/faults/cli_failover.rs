@@ -10,10 +10,8 @@ use testkit::http::TOKEN;
 use testkit::layout::apart;
 use testkit::network::Network;
 use testkit::process::Process;
-use testkit::secured::without_tls;
 
 use crate::Cluster;
-use crate::support::released;
 
 /// Far more than a move takes on a slow machine, and far less than three missed heartbeats.
 const MOVED_WITHIN: Duration = Duration::from_secs(15);
@@ -46,24 +44,6 @@ fn every_command_passes_a_machine_that_is_cut_off() {
     check_requests(&cluster);
     assert_eq!(alone.end(&cluster), 0, "the node ends a stream that gets no changes");
     assert_eq!(cluster.client(1).get("/watch/keys").unwrap().status, 503);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
-    without_tls("the released program has its own rules for both");
-    let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);
-    cluster.programs.insert("client1".to_owned(), released::program(released::SECOND));
-    cluster.start_all();
-    change(&cluster, &Method::PUT, "/keys/a");
-    let streams = Streams::start(&cluster);
-    // Longer than a node may be silent that promises frequent events.
-    std::thread::sleep(Duration::from_secs(4));
-    let has_moved = || cluster.client(2).text("/metrics").unwrap().contains("/watch/keys");
-    assert!(!has_moved(), "a stream has moved without a reason");
-    cluster.pause("client1");
-    streams.check_moved(&cluster);
-    assert!(has_moved());
 }
 
 #[test]

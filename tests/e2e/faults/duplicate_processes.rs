@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::Value;
-use testkit::config::for_first_release;
 use testkit::config::text_of;
 use testkit::http::Http;
 use testkit::secured::without_tls;
 
 use crate::Cluster;
-use crate::support::released;
 
 /// The process of each machine.
 const FIRST: &str = "proposer1,acceptor1,learner1,client1";
@@ -28,7 +26,7 @@ const OLD_HOST: &str = "127.0.0.3";
 
 /// Three healthy machines, of which the third was replaced. The old one runs again.
 pub(crate) fn with_old_machine() -> Cluster {
-    let mut cluster = before_the_replacement(&[]);
+    let mut cluster = before_the_replacement();
     cluster.kill9(OLD);
     move_third(&mut cluster);
     start_new(&mut cluster);
@@ -88,7 +86,7 @@ fn an_old_machine_is_not_readmitted_while_its_replacement_is_down() {
 
 #[test]
 fn the_replacement_wins_if_the_old_machine_was_there_first() {
-    let mut cluster = before_the_replacement(&[]);
+    let mut cluster = before_the_replacement();
     // The links to the old machine are up, and stay when the address changes.
     move_third(&mut cluster);
     start_new(&mut cluster);
@@ -111,7 +109,7 @@ fn the_replacement_wins_if_the_old_machine_was_there_first() {
 #[test]
 fn the_calls_of_the_old_machine_are_refused() {
     without_tls("the caller of the old machine has no certificates");
-    let mut cluster = before_the_replacement(&[]);
+    let mut cluster = before_the_replacement();
     move_third(&mut cluster);
     start_new(&mut cluster);
     wait_named(&cluster);
@@ -158,60 +156,20 @@ fn a_node_that_no_file_lists_moves_once_its_old_process_has_ended() {
     wait_found(&cluster, &[]);
 }
 
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn an_old_machine_and_a_replacement_of_the_released_program_are_told_apart() {
-    without_tls("the files are those of the first release");
-    let mut cluster = before_the_replacement(&[THIRD]);
-    cluster.kill9(OLD);
-    move_third(&mut cluster);
-    start_new(&mut cluster);
-    cluster.poll("the new machine writes", || {
-        cluster.client(3).send("a").ok().filter(|answer| answer.status == 200)
-    });
-    start_old(&mut cluster);
-    wait_named(&cluster);
-    assert_undisturbed(&cluster, FIRST);
-    // The question who is there has cost the released program no link.
-    assert!(!cluster.log(THIRD).contains("a newer link"));
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn an_old_machine_leaves_released_nodes_alone() {
-    without_tls("the files are those of the first release");
-    let mut cluster = before_the_replacement(&[SECOND]);
-    // The released machine has links to the old one, and would keep them.
-    move_third(&mut cluster);
-    start_new(&mut cluster);
-    wait_named(&cluster);
-    assert_undisturbed(&cluster, SECOND);
-
-    cluster.kill9(OLD);
-    start_old(&mut cluster);
-    wait_named(&cluster);
-    assert_undisturbed(&cluster, SECOND);
-}
-
-/// Three machines that serve, with the third at [`OLD_HOST`]. The `released` ones run that program.
-fn before_the_replacement(released: &[&str]) -> Cluster {
+/// Three machines that serve, with the third at [`OLD_HOST`].
+fn before_the_replacement() -> Cluster {
     let mut cluster = Cluster::prepare_from("config/three.yaml", |config| {
         config.acceptor.replace_after_ms = 500;
         config.acceptor.replace_on_root_disk = true;
         set_third_host(config, OLD_HOST);
     });
-    for machine in released {
-        cluster.programs.insert((*machine).to_owned(), released::program(released::SECOND));
-    }
     write(&cluster, &cluster.config, "cluster.yaml");
     write(&cluster, &cluster.config, "old.yaml");
     cluster.start_node(FIRST);
     cluster.start_node(SECOND);
     start_old(&mut cluster);
-    wait_found(&cluster, if released.is_empty() { &[] } else { &["versions_differ"] });
-    if released.is_empty() {
-        cluster.wait_for_format();
-    }
+    wait_found(&cluster, &[]);
+    cluster.wait_for_format();
     cluster
 }
 
@@ -236,9 +194,7 @@ fn set_third_host(config: &mut Config, host: &str) {
 }
 
 fn write(cluster: &Cluster, config: &Config, file: &str) {
-    let text = text_of(config);
-    let text = if cluster.programs.is_empty() { text } else { for_first_release(&text) };
-    fs::write(cluster.data_dir().join(file), text).unwrap();
+    fs::write(cluster.data_dir().join(file), text_of(config)).unwrap();
 }
 
 /// Starts the old machine. It shares its log with the new one.

@@ -6,11 +6,9 @@ use hyper::Method;
 use serde_json::json;
 use testkit::layout;
 use testkit::network::Network;
-use testkit::secured::without_tls;
 use tokio::time::timeout;
 
 use crate::Cluster;
-use crate::support::released;
 
 #[test]
 fn a_machine_that_is_cut_off_refuses_writes_at_once_until_its_links_are_back() {
@@ -104,26 +102,6 @@ fn a_machine_that_is_cut_only_from_the_leaders_machine_goes_on() {
         cluster.client(number).get("/read").ok().filter(|it| it.status == 200)
     });
     assert_eq!(read.json["values"], json!(["a"]));
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_client_node_among_released_nodes_knows_when_it_is_cut_off_and_why() {
-    without_tls("it needs no more than the messages of both programs");
-    let mut cluster = released::all_but("client1", |_| {});
-    let names = cluster.names();
-    let mut network = Network::start(&mut cluster, &names);
-    let cut = network.cut_off("client1");
-    wait_told(&cluster, "client1", "cut-off", "cut-off");
-    network.heal(cut);
-    write_through(&cluster, 1, "a");
-    cluster.kill9("acceptor1");
-    cluster.kill9("acceptor2");
-    wait_told(&cluster, "client1", "cut-off", "cut-off");
-    cluster.poll("a refusal names the cause", || {
-        let refusal = cluster.client(1).post("/send?timeout_ms=60000", &json!({ "value": "b" }));
-        (refusal.unwrap().json["error"] == "No quorum of acceptors").then_some(())
-    });
 }
 
 #[test]

@@ -8,32 +8,19 @@ use paxosd::etcd::messages::{
 use paxosd::types::Role;
 use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
-use testkit::secured::without_tls;
 use testkit::turns::heavy;
 
 use super::{
     CAMPAIGN, CHECK_HEALTH, KEEP_ALIVE, LOCK, OK, PUT, RANGE, RENEWAL, WATCH_HEALTH, count, put,
-    renewals, start_with, tolerate_load, watch, when_writable,
+    renewals, start_with, tolerate_load, watch,
 };
 use crate::Cluster;
-use crate::support::released;
 
 #[test]
 fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
     apart("only the proposers pause");
     let (cluster, connection) = start_with(slow_timeouts);
     cut_off_and_heal(&cluster, &connection);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn calls_that_need_a_leader_end_beside_released_nodes_too() {
-    heavy("a watch must begin within three seconds, at learners that are not optimised");
-    apart("only one node is new");
-    without_tls("the client for gRPC does not encrypt");
-    let mut cluster = released::all_but("client1", slow_timeouts);
-    cluster.start_all();
-    cut_off_and_heal(&cluster, &when_writable(&cluster));
 }
 
 #[test]

@@ -10,11 +10,8 @@ use paxosd::etcd::messages::{
 use serde_json::json;
 use testkit::grpc::blocking::{Call, Connection};
 use testkit::layout::apart;
-use testkit::secured::without_tls;
 
 use super::{OK, PUT, RANGE, start_with, tolerate_load};
-use crate::Cluster;
-use crate::support::released;
 
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 
@@ -122,24 +119,6 @@ fn a_long_answer_continues_at_another_learner_and_fails_without_one() {
     cluster.kill9("learner1");
     cluster.kill9("learner2");
     assert_eq!(call.whole::<RangeResponse>().unwrap_err().0, 14);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_new_client_node_reads_ranges_from_released_learners() {
-    apart("each node has its own program");
-    without_tls("the client for gRPC does not encrypt");
-    let mut cluster: Cluster = released::all_but("client1", tolerate_load);
-    cluster.start_all();
-    cluster.wait_serving();
-    let connection = Connection::to(&cluster, "client1");
-    cluster.poll("client1 writes", || {
-        (connection.call(PUT, &secret(0, 0)).status() == OK).then_some(())
-    });
-    fill(&connection, 20, 10_000);
-
-    check(&connection.call(RANGE, &all()).whole().unwrap(), 20, 10_000);
-    check(&streamed(&connection, &all()).1, 20, 10_000);
 }
 
 fn key(number: u8) -> Bytes {

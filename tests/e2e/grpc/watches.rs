@@ -19,7 +19,6 @@ use testkit::secured::without_tls;
 
 use super::{OK, PUT, RANGE, start_with, tolerate_load, when_writable};
 use crate::Cluster;
-use crate::support::released;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
@@ -262,40 +261,6 @@ fn requests_that_are_sent_together_are_answered_in_order() {
     assert_eq!(answers, [created, refused, refused, canceled, created]);
     let revision = write(&connection, "a", 1);
     assert_eq!(revisions(&next(&mut stream)), [revision]);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_new_client_node_serves_watches_through_released_learners() {
-    apart("only one node is new");
-    without_tls("the client for gRPC does not encrypt");
-    let mut cluster = released::all_but("client1", tolerate_load);
-    cluster.start_all();
-    let connection = when_writable(&cluster);
-    let mut written: Vec<i64> = (0..5).map(|_| write(&connection, "k", 100_000)).collect();
-    compact(&connection, written[1]);
-    let from = |start_revision| WatchCreateRequest { start_revision, prev_kv: true, ..of("k") };
-
-    // These need no history. So the node must fetch it for the next watch.
-    let mut streams = create_many(&connection, 10, 300);
-    let compacted = next(&mut begin(&connection, from(written[0])));
-    assert_eq!((compacted.canceled, compacted.compact_revision), (true, written[1]));
-    for learner in ["learner1", "learner2"] {
-        cluster.kill9(learner);
-        written.push(write(&connection, "k", 1));
-        check_all_get(&mut streams, 300, written[written.len() - 1]);
-        cluster.start_node(learner);
-        cluster.wait_healthy(learner);
-    }
-    assert_eq!(progress(&mut streams[0]), written[6]);
-
-    let mut past = begin(&connection, from(written[2]));
-    let mut events = Vec::new();
-    while events.len() < 5 {
-        events.extend(next(&mut past).events);
-    }
-    let previous = events.into_iter().map(|it| it.prev_kv.unwrap().mod_revision);
-    assert_eq!(previous.collect::<Vec<_>>(), written[1..6]);
 }
 
 /// The history has 64 MiB.

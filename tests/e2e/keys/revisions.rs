@@ -160,12 +160,14 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     without_tls("another test covers tokens");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");
-    let mut cluster = beside_second_release(&["acceptor1", "learner2", "client1"]);
+    apart("the nodes of a machine run different programs");
+    let mut cluster = released::beside_last_release(&["acceptor1", "learner2", "client1"]);
+    cluster.start_all();
     let saved = put(&cluster, "saved");
     done(&paxosd(&cluster, "backup", &file, &["--name", "learner2"]));
     lose_everything(&mut cluster);
@@ -210,40 +212,6 @@ fn an_import_raises_the_revision_once_and_takes_leases_without_keys() {
         cluster.client(1).get(&format!("/keys/pod?revision={written}")).unwrap().status,
         200
     );
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgrade() {
-    without_tls("another test covers tokens");
-    // The client node does not know the call, and the learner does not know the request.
-    let mut cluster = beside_second_release(&["client1", "learner1"]);
-    let before = put(&cluster, "here");
-    let file = saved_by_etcd(&cluster, &[("pod", 10), ("large", 1_572_800)]);
-    let imported = import(&cluster, &file, &[]);
-    assert!(done(&imported).contains("imported 2 keys"));
-    assert!(errors(&imported).contains("warning: cannot raise the revision"), "{imported:?}");
-    for learner in cluster.names_of(Role::Learner) {
-        let found = cluster.node_caller(&learner).get("/keys?values=false").unwrap();
-        assert_eq!(found.json["revision"], before + 2);
-    }
-
-    // An old client node holds the format back, so it returns only after the format has risen.
-    let old_program = cluster.programs["client1"].clone();
-    for name in ["learner1", "client1"] {
-        cluster.terminate(name);
-        cluster.programs.remove(name);
-        cluster.start_node(name);
-    }
-    cluster.wait_for_format();
-    cluster.terminate("client1");
-    cluster.programs.insert("client1".to_owned(), old_program);
-    cluster.start_node("client1");
-    cluster.wait_healthy("client1");
-    let again = import(&cluster, &file, &[]);
-    assert!(again.status.success() && !errors(&again).contains("warning"), "{again:?}");
-    // The keys were there already, so nothing was written after the jump.
-    assert_eq!(revision(&cluster), ETCD_REVISION + FAR, "{again:?}");
 }
 
 #[test]
@@ -382,21 +350,6 @@ fn lose_everything(cluster: &mut Cluster) {
             cluster.wipe(&name);
         }
     }
-}
-
-/// A cluster in which the nodes `old` run the second release.
-fn beside_second_release(old: &[&str]) -> Cluster {
-    apart("the nodes of a machine run different programs");
-    let mut cluster = Cluster::prepare(|_| {});
-    // Without this line, each program has its own highest version.
-    let text = fs::read_to_string(cluster.config_file()).unwrap();
-    let lines = text.split_inclusive('\n').filter(|line| !line.contains("format_max:"));
-    fs::write(cluster.config_file(), lines.collect::<String>()).unwrap();
-    for name in old {
-        cluster.programs.insert((*name).to_owned(), released::program(released::SECOND));
-    }
-    cluster.start_processes(&processes(cluster.names()));
-    cluster
 }
 
 /// A file of an etcd with these keys, each with the length of its value, and the empty lease 77.

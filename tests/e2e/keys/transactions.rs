@@ -8,7 +8,6 @@ use testkit::http::HttpResponse;
 
 use crate::Cluster;
 use crate::keys::commands::{command, ok, start, start_with};
-use crate::support::released;
 
 #[test]
 fn a_transaction_appends_the_values_of_the_branch_that_runs() {
@@ -192,35 +191,11 @@ fn before_format_9_an_append_is_refused_and_the_header_is_ignored() {
     assert_eq!(keyed(&cluster, 1, "PUT /once/keys/a", "k", "1").json["needs_format"], 9);
 }
 
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_released_node_never_applies_half_of_a_transaction() {
-    for old in ["client1", "learner1"] {
-        let mut cluster = Cluster::prepare(|config| {
-            config.nodes.retain(|it| it.name.ends_with('1'));
-            config.cluster.format_max = 8;
-        });
-        cluster.programs.insert(old.to_owned(), released::program(released::FOURTH));
-        cluster.start_all();
-        cluster.wait_for_format();
-        refuses_appends(&cluster);
-        // The node answers before it has read such a body.
-        let file = cluster.data_dir().join("value");
-        std::fs::write(&file, "x".repeat(1_000_000)).unwrap();
-        for _ in 0..10 {
-            let mut put = command(&cluster, "keys put large -");
-            let output = put.stdin(std::fs::File::open(&file).unwrap()).output().unwrap();
-            assert!(output.status.success(), "{old}: {output:?}");
-        }
-        assert_eq!(cluster.client(1).get("/keys/large").unwrap().json["version"], 10);
-    }
-}
-
 /// Checks a cluster that does not have format 9. Returns its refusal of an append.
 fn refuses_appends(cluster: &Cluster) -> HttpResponse {
     let txn = json!({ "then": [put("half", "1"), append("x")] });
     let refused = cluster.client(1).post("/txn", &txn).unwrap();
-    assert_matches!(refused.status, 400 | 503, "{}", refused.json);
+    assert_eq!(refused.status, 503, "{}", refused.json);
     let plain = json!({ "then": [put("half", "1")] });
     for line in [format!("txn {txn}"), format!("txn --key k {plain}")] {
         let output = command(cluster, &line).output().unwrap();

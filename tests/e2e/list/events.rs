@@ -13,7 +13,6 @@ use testkit::secured::without_tls;
 use crate::Cluster;
 use crate::backups::backup_files::{done, paxosd};
 use crate::keys::commands::{ok, start, start_with};
-use crate::support::released;
 
 #[test]
 fn events_are_read_by_name_and_the_list_shows_their_values() {
@@ -246,21 +245,6 @@ fn a_page_in_json_is_one_line() {
 #[test]
 fn before_format_10_a_name_is_refused() {
     assert_eq!(refusal(&start_with(|config| config.cluster.format_max = 9))["needs_format"], 10);
-}
-
-#[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn a_released_node_refuses_a_name() {
-    for (old, status) in [("client1", 400), ("learner1", 503)] {
-        let mut cluster = Cluster::prepare(|config| {
-            config.nodes.retain(|it| it.name.ends_with('1'));
-            config.cluster.format_max = 9;
-        });
-        cluster.programs.insert(old.to_owned(), released::program(released::FIFTH));
-        cluster.start_all();
-        cluster.wait_for_format();
-        assert_eq!(refusal(&cluster)["status"], status);
-    }
 }
 
 fn refusal(cluster: &Cluster) -> Value {

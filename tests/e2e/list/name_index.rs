@@ -11,6 +11,7 @@ use super::events::{append, page, read_all};
 use crate::Cluster;
 use crate::backups::backup_files::{done, paxosd};
 use crate::keys::commands::start;
+use crate::releases::stored::start_release;
 use crate::support::released;
 use crate::support::segment::with_segments_of;
 
@@ -138,23 +139,18 @@ fn the_index_of_another_history_is_not_used() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn a_list_of_the_last_release_is_indexed_in_the_background() {
+#[ignore = "needs the older releases: tests/support/released.sh a5c74631"]
+fn a_list_of_the_sixth_release_is_indexed_in_the_background() {
     let mut cluster = Cluster::prepare(|config| {
         config.nodes.retain(|it| it.name.ends_with('1'));
         config.cluster.format_max = 10;
     });
-    cluster.programs.insert("learner1".to_owned(), released::program(released::SIXTH));
-    cluster.start_all();
-    cluster.wait_for_format();
+    start_release(&mut cluster, released::SIXTH);
     fill(&cluster, 0..BATCHES);
-    for option in ["stream=true&cursors=true", "complete=true", "last=1"] {
-        assert_eq!(page(&cluster, option)["status"], 503, "the old learner does not know {option}");
-    }
-    assert_eq!(cluster.client(1).get("/read?filter=unnamed").unwrap().status, 400);
+    cluster.kill9_all();
 
-    cluster.programs.remove("learner1");
-    restart(&mut cluster, "learner1");
+    cluster.programs.clear();
+    cluster.start_all();
 
     assert_reads_equal_scan(&cluster, "learner1");
     assert_eq!(index_files(&cluster, "learner1").len(), 2);

@@ -39,10 +39,10 @@ fn a_wiped_learner_takes_the_current_state_and_writes_it_once() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs some minutes, and the last release: tests/support/released.sh"]
 fn a_released_learner_takes_the_current_state() {
     testkit::turns::heavy("an unoptimised release takes 36 MB of keys");
-    refilled(Some(released::FOURTH));
+    refilled(Some(released::LAST));
 }
 
 /// Wipes `learner2`, and checks that it gets the current state, perhaps with a released program.
@@ -51,7 +51,9 @@ fn refilled(release: Option<&str>) -> (Cluster, u64) {
     let mut cluster = Cluster::ten_with(|config| {
         small(config);
         config.keys.max_bytes = None;
-        config.cluster.format_max = release.map_or(config.cluster.format_max, |_| 8);
+        if release.is_some() {
+            config.cluster.format_max = released::LAST_FORMAT;
+        }
     });
     cluster.wait_for_format();
     let (client, value, count) = (cluster.client(1), "v".repeat(30_000), 1200);

@@ -239,9 +239,9 @@ fn thirty_members_are_replaced_in_a_row_under_load() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn members_of_the_fourth_release_upgrade_and_then_replace_one() {
-    let (mut site, old) = (Site::new(), released::program(released::FOURTH));
+#[ignore = "needs the last release: tests/support/released.sh"]
+fn members_of_the_last_release_upgrade_and_then_replace_one() {
+    let (mut site, old) = (Site::new(), released::program(released::LAST));
     shell(&site, &format!("mkdir old; ln -s {} old/etcd", old.display()));
     let (members, old) = (Member::all::<3>(&mut site, "m", "http"), site.path("old/etcd"));
     for member in &members {
@@ -252,9 +252,6 @@ fn members_of_the_fourth_release_upgrade_and_then_replace_one() {
         group.site.kill(&group.members[at].name);
         group.members[at].start(&mut group.site, "");
         group.wait_until_healthy();
-        if at < 2 {
-            group.refuses("remove", &json!({ "ID": 12 }), "not all machines run a version");
-        }
     }
     group.replace(2, "d");
     group.members[2].assert_has_key(&group.site);

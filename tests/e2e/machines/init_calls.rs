@@ -6,7 +6,6 @@ use std::path::Path;
 use super::etcd_flags::shell;
 use super::old_files::give_and_wait;
 use super::site::{Site, text};
-use crate::support::released;
 
 pub(super) const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
 pub(super) const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
@@ -224,21 +223,6 @@ fn after_an_unknown_outcome_init_does_not_fall_back_to_the_file() {
     assert_eq!(failed.status.code(), Some(5), "{}", text(&failed));
     fs::remove_file(site.path("paxosd-cluster/admin/adding")).unwrap();
     assert!(site.ok("init 127.0.0.12 --add").contains("all machines need the new file"));
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn machines_of_the_fourth_release_upgrade_and_then_replace_one() {
-    let mut site = cluster(&released::program(released::FOURTH));
-    for name in FIRST {
-        site.kill(name);
-        launch(&mut site, Path::new(PROGRAM), name);
-        site.wait_for("status", "3 of 3 machines healthy");
-    }
-    site.wait_for_members(&[1, 2, 3]);
-    add(&mut site, "127.0.0.14 --replace machine3", "machine4");
-    site.wait_for_members(&[1, 2, 4]);
-    site.wait_for("keys get hello", "world");
 }
 
 /// Three machines that `program` has prepared and runs. The administrator's file has their ports.

@@ -12,20 +12,20 @@ use super::site::Site;
 use crate::support::released;
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn a_new_leader_changes_the_members_beside_the_last_release() {
     change_members_under("machine1");
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn a_leader_of_the_last_release_changes_the_members_beside_new_machines() {
     change_members_under("machine2");
 }
 
 /// Makes each kind of change while `leader` leads. Machine2 and machine3 run the last release.
 fn change_members_under(leader: &str) {
-    let old_program = released::program(released::SIXTH);
+    let old_program = released::program(released::LAST);
     let mut site = cluster(&old_program);
     site.kill("machine1");
     launch(&mut site, Path::new(PROGRAM), "machine1");

@@ -1,16 +1,16 @@
-//! Twelve nodes of the second release move to machines, by the steps of `docs/operate/nodes.md`.
+//! Twelve nodes of the last release move to machines, by the steps of `docs/operate/nodes.md`.
 
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 
 use rustix::process::Signal;
 
 use super::site::Site;
-use crate::support::released::{SECOND, program};
+use crate::support::released::{LAST, program};
 
 const ROLES: [&str; 4] = ["proposer", "acceptor", "learner", "client"];
 
@@ -23,12 +23,12 @@ tls:
 ";
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs some minutes, and the last release: tests/support/released.sh"]
 fn twelve_released_nodes_move_to_machines_and_no_write_fails() {
     let mut site = Site::new();
     let [mut api, monitor] = [[(); 4]; 2].map(|four| four.map(|()| site.reserved.take()));
     api[3] = site.port;
-    let (old, new) = (program(SECOND), Path::new(env!("CARGO_BIN_EXE_paxosd")));
+    let (old, new) = (program(LAST), Path::new(env!("CARGO_BIN_EXE_paxosd")));
     let node = |(n, at): (usize, usize)| {
         let (role, id, api, monitor) = (ROLES[at], n + 3 * at, api[at], monitor[at]);
         format!(
@@ -45,15 +45,11 @@ fn twelve_released_nodes_move_to_machines_and_no_write_fails() {
     }
     site.wait_for("status", "12 of 12 nodes healthy");
     site.ok("keys put first x --timeout-ms 60000");
-    let writing = Arc::new(Mutex::new(()));
+    let writing = Arc::new(());
     let writer = write_while(writing.clone(), site.path(""));
 
     for n in 1..=3 {
-        // The released program drops a request that is on its way when it stops.
-        let no_write = writing.lock().unwrap();
-        stop(&mut site, &nodes_of(n));
-        drop(no_write);
-        restart(&mut site, &[], new, &nodes_of(n));
+        restart(&mut site, &nodes_of(n), new, &nodes_of(n));
         site.wait_for("status", "12 of 12 nodes healthy");
     }
     let machines = |head: &str, ports: &str| {
@@ -123,17 +119,13 @@ fn stop(site: &mut Site, names: &[String]) {
 
 /// Writes one key after the other while somebody else has `writing`. Each may take ten seconds.
 /// Returns their number.
-fn write_while(writing: Arc<Mutex<()>>, dir: PathBuf) -> thread::JoinHandle<usize> {
+fn write_while(writing: Arc<()>, dir: PathBuf) -> thread::JoinHandle<usize> {
     thread::spawn(move || {
         let put = |number| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
             command.args(["keys", "put", &format!("load/{number}"), "x", "--timeout-ms", "10000"]);
             command.env_clear().env("PAXOSD_CONFIG", "cluster.yaml").current_dir(&dir);
-            let turn = writing.lock().unwrap();
             let output = command.output().unwrap();
-            drop(turn);
-            // The lock is not fair.
-            thread::yield_now();
             assert!(output.status.success(), "{output:?}");
         };
         (0..100_000).take_while(|_| Arc::strong_count(&writing) > 1).map(put).count()

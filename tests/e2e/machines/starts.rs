@@ -137,7 +137,7 @@ fn recover_gives_advice_that_works_with_flags() {
 }
 
 #[test]
-#[ignore = "needs the last two releases"]
+#[ignore = "needs the older releases: tests/support/released.sh 8d92eb22"]
 fn restored_joining_and_joined_directories_of_the_fifth_release_start() {
     let mut group = Group::of::<2>("http");
     restore_all(&mut group);

@@ -39,8 +39,8 @@ fn a_returned_volume_votes_again_under_a_new_identity_once_a_quorum_readmits_it(
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn members_of_the_sixth_release_readmit_a_returned_volume() {
+#[ignore = "needs the last release: tests/support/released.sh"]
+fn members_of_the_last_release_readmit_a_returned_volume() {
     let mut group = Group::of::<2>("http");
     group.stop_all();
     for member in &group.members {
@@ -48,7 +48,7 @@ fn members_of_the_sixth_release_readmit_a_returned_volume() {
     }
     let released = group.site.path("released/etcd");
     fs::create_dir(group.site.path("released")).unwrap();
-    std::os::unix::fs::symlink(released::program(released::SIXTH), &released).unwrap();
+    std::os::unix::fs::symlink(released::program(released::LAST), &released).unwrap();
     for member in &group.members {
         member.start_program(&mut group.site, &released, "");
     }

@@ -1,15 +1,11 @@
 //! What the nodes say about the whole cluster: its state, its problems and its events.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use paxosd::types::Role;
 use serde_json::Value;
-use testkit::config::for_first_release;
-use testkit::secured::without_tls;
 
 use crate::Cluster;
-use crate::support::released;
 
 /// The kinds of all findings of a survey.
 fn kinds(survey: &Value) -> Vec<&str> {
@@ -72,33 +68,6 @@ fn the_events_of_all_nodes_show_the_way_of_a_value() {
             way.insert((text("role"), text("kind")));
         }
     }
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn nodes_of_the_released_version_are_surveyed_too() {
-    without_tls("the released program has neither");
-    let released = released::program(released::FIRST);
-    let mut cluster = Cluster::prepare(|_| {});
-    let text = fs::read_to_string(cluster.config_file()).unwrap();
-    fs::write(cluster.config_file(), for_first_release(&text)).unwrap();
-    let old = ["proposer1", "acceptor1", "learner1", "client1"];
-    for name in old {
-        cluster.programs.insert(name.to_owned(), released.clone());
-    }
-    cluster.start_all();
-    assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
-    let survey = wait_found(&cluster, "client2", &["versions_differ"]);
-    assert_eq!(survey["findings"][0]["nodes"], serde_json::json!(old));
-    for node in survey["nodes"].as_array().unwrap() {
-        let is_old = old.contains(&node["name"].as_str().unwrap());
-        let version = if is_old { "0.1.0" } else { env!("CARGO_PKG_VERSION") };
-        assert_eq!((&node["healthy"], &node["version"]), (&true.into(), &version.into()), "{node}");
-    }
-    cluster.poll("client2 shows the value", || {
-        let survey = cluster.node_caller("client2").get("/cluster").ok()?.json;
-        (survey["values"][0]["text"] == "\"a\"").then_some(())
-    });
 }
 
 #[test]

@@ -17,7 +17,6 @@ use testkit::secured::{ask_for_tokens, settings, without_tls};
 use crate::Cluster;
 use crate::faults::duplicate_processes::with_old_machine;
 use crate::security::credentials::write_chain;
-use crate::support::released;
 
 /// Makes a test of each row: a function that puts a cluster into a state, the exit code of
 /// `paxosd why`, the kind of its finding, and words that it must say.
@@ -359,34 +358,6 @@ fn hints_without_a_quorum_name_only_options_that_the_command_has() {
     }
 }
 
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn why_tells_the_truth_beside_nodes_of_the_second_release() {
-    // Machine 1 is asked first. With both old, only the command is new.
-    for old in [&[1][..], &[1, 2]] {
-        let mut stage = Stage::start_beside(released::SECOND, old);
-        stage.restart_with(&[1, 2]);
-        stage.wait_for(1, Some("member_unlisted"), &["`paxosd members remove 6 9`"]);
-        let url = stage.url("client1");
-        let (code, said) = run(&mut stage.without_file(&["members", "--url", &url]));
-        assert!(code == 0 && said.contains("acceptors that vote: acceptor1, "), "{said}");
-    }
-    let mut stage = Stage::start_beside(released::SECOND, &[1, 2]);
-    stage.lose_two_disks();
-    stage.wait_for(3, Some("acceptors_lost"), &["acceptor2 and acceptor3 have lost their data"]);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_url_of_a_node_of_the_first_release_names_its_cluster() {
-    let stage = Stage::start_beside(released::FIRST, &[1, 2, 3]);
-    let url = stage.url("client1");
-    stage.cluster.poll("status finds all nodes by their names", || {
-        let (code, said) = run(&mut stage.without_file(&["status", "--url", &url]));
-        (code == 0 && said.contains("12 of 12 nodes") && said.contains("\nlearner3 ")).then_some(())
-    });
-}
-
 /// A cluster on three machines, and an operator who asks it.
 struct Stage {
     /// Declared before the cluster, in whose runtime it runs.
@@ -437,27 +408,6 @@ impl Stage {
         stage.cluster.encrypt(&dir.join("ca.crt"));
         stage.start_machines(&[1]);
         stage.cluster.start_node("client2");
-        stage.write();
-        stage
-    }
-
-    /// The machines `old` run the program of `release`.
-    fn start_beside(release: &str, old: &[u8]) -> Self {
-        without_tls("the first release has none");
-        let mut stage = Self::prepare(|config| config.cluster.format_max = 6);
-        if release == released::FIRST {
-            let text = fs::read_to_string(&stage.file).unwrap();
-            fs::write(&stage.file, testkit::config::for_first_release(&text)).unwrap();
-            // It cannot run several nodes in one process.
-            for name in stage.cluster.names() {
-                stage.cluster.programs.insert(name.clone(), released::program(release));
-                stage.cluster.start_node(&name);
-            }
-        } else {
-            let programs = old.iter().map(|number| (machine(*number), released::program(release)));
-            stage.cluster.programs.extend(programs);
-            stage.start_machines(&[1, 2, 3]);
-        }
         stage.write();
         stage
     }

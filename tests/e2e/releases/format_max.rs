@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use paxosd::types::FormatVersion;
 use serde_yaml::Value as Yaml;
 
 use crate::Cluster;
@@ -38,26 +39,20 @@ fn a_client_node_holds_the_format_back_even_while_it_is_down() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn a_node_that_cannot_report_its_setting_holds_the_format_back_until_it_is_upgraded() {
-    let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 8);
-    cluster.programs.insert("acceptor3".to_owned(), released::program(released::SIXTH));
+#[ignore = "needs the last release: tests/support/released.sh"]
+fn a_node_of_the_last_release_holds_the_format_back_until_it_is_upgraded() {
+    let mut cluster = released::beside_last_release(&["acceptor3"]);
     cluster.start_all();
-    cluster.wait_for_format();
-    set_format_max(&cluster, "cluster.yaml", 9);
-    let leader = cluster.leader();
-    cluster.poll("the leader has read the setting", || {
-        (cluster.health(&leader)?.1["format_version_allowed"] == 9).then_some(())
-    });
+    wait_for_format(&cluster, released::LAST_FORMAT);
     assert!(finding(&cluster, "versions_differ").contains("acceptor3"));
     // Without the rule, the leader would propose the raise with its next heartbeat.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    assert_eq!(format_in_force(&cluster), Some(8));
+    assert_eq!(format_in_force(&cluster), Some(released::LAST_FORMAT));
 
     cluster.terminate("acceptor3");
     cluster.programs.clear();
     cluster.start_node("acceptor3");
-    wait_for_format(&cluster, 9);
+    wait_for_format(&cluster, FormatVersion::NEWEST.get().into());
 }
 
 /// Writes the common configuration, with this `cluster.format_max`, into the file `name`.

@@ -114,7 +114,7 @@ fn make_the_stored_data() {
 }
 
 /// Starts all nodes with the program of `release`, and waits for the format version.
-pub(super) fn start_release(cluster: &mut Cluster, release: &str) {
+pub(crate) fn start_release(cluster: &mut Cluster, release: &str) {
     let program = released::program(release);
     cluster.programs.extend(cluster.names().into_iter().map(|name| (name, program.clone())));
     cluster.start_all();
@@ -236,8 +236,7 @@ fn long_value(number: usize) -> String {
 
 /// Returns the names of the acceptors that vote.
 fn acceptors(cluster: &Cluster) -> Value {
-    let members = cluster.node_caller(&cluster.leader()).get("/members").unwrap().json;
-    members["acceptors"].as_array().unwrap().iter().map(|it| it["name"].clone()).collect()
+    cluster.node_caller(&cluster.leader()).get("/members").unwrap().json["acceptors"].take()
 }
 
 /// Commit 1851e32 wrote this archive, with the settings of `configure`, `retain_values: 10` and the

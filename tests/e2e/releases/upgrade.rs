@@ -1,4 +1,4 @@
-//! Upgrades from each released version, node by node, and back, while clients write.
+//! Upgrades from the last release, node by node, and back, while clients write.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -8,10 +8,9 @@ use paxosd::types::{FormatVersion, Role};
 use rand::seq::SliceRandom;
 use serde_json::json;
 use serde_yaml::Value as Yaml;
-use testkit::config::for_first_release;
 use testkit::http::Stream;
 use testkit::load::Load;
-use testkit::secured::{ask_for_tokens, without_tls};
+use testkit::secured::ask_for_tokens;
 
 use crate::Cluster;
 use crate::rng;
@@ -31,8 +30,6 @@ enum Version {
 
 struct Rollout {
     cluster: Cluster,
-    /// The commit of the released program.
-    release: &'static str,
     /// The writers of each client.
     loads: [Option<Load>; 2],
     failed: Vec<String>,
@@ -45,27 +42,21 @@ struct Rollout {
 }
 
 impl Rollout {
-    fn start(release: &'static str) -> Self {
+    fn start() -> Self {
         let mut cluster = Cluster::prepare(|config| {
-            // Tokens came with format 7, and users with format 8.
-            if format_of_release(release) >= 7 {
-                ask_for_tokens(config);
-            }
-            config.api.users = format_of_release(release) >= 8;
+            ask_for_tokens(config);
+            config.api.users = true;
         });
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
         let (loads, watches) = ([None, None], [None, None]);
         let (key_version, key_revision) = (0, 0);
-        let mut rollout =
-            Self { cluster, release, loads, failed, sent, key_version, watches, key_revision };
+        let mut rollout = Self { cluster, loads, failed, sent, key_version, watches, key_revision };
         for name in rollout.cluster.names() {
             rollout.start_node(&name, Version::Released);
         }
         rollout.cluster.wait_serving();
-        if rollout.has_keys() {
-            rollout.cluster.wait_for_format();
-        }
+        rollout.cluster.wait_for_format();
         rollout.write_through(1);
         rollout.write_through(2);
         rollout
@@ -87,26 +78,17 @@ impl Rollout {
 
     fn start_node(&mut self, name: &str, version: Version) {
         let mut text = fs::read_to_string(self.cluster.config_file()).unwrap();
-        match version {
-            Version::Released if self.release == released::FIRST => text = for_first_release(&text),
-            // The file has all settings, and a release knows no higher `format_max`.
-            Version::Released | Version::Held => {
-                let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
-                file["cluster"]["format_max"] = self.released_format().into();
-                text = serde_yaml::to_string(&file).unwrap();
-            }
-            Version::Newest if self.release == released::THIRD => {
-                let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
-                file["api"]["users"] = true.into();
-                text = serde_yaml::to_string(&file).unwrap();
-            }
-            Version::Newest => {}
+        // The file has all settings, and the release knows no higher `format_max`.
+        if version != Version::Newest {
+            let mut file: Yaml = serde_yaml::from_str(&text).unwrap();
+            file["cluster"]["format_max"] = released::LAST_FORMAT.into();
+            text = serde_yaml::to_string(&file).unwrap();
         }
         let own = self.cluster.data_dir().join(format!("{name}.yaml"));
         fs::write(&own, text).unwrap();
         self.cluster.own_files.insert(name.to_owned(), own);
         if version == Version::Released {
-            self.cluster.programs.insert(name.to_owned(), released::program(self.release));
+            self.cluster.programs.insert(name.to_owned(), released::program(released::LAST));
         } else {
             self.cluster.programs.remove(name);
         }
@@ -132,9 +114,7 @@ impl Rollout {
             for load in self.loads.iter().flatten() {
                 load.wait_for(&self.cluster, WRITERS);
             }
-            if self.has_keys() {
-                self.use_keys();
-            }
+            self.use_keys();
         }
     }
 
@@ -164,103 +144,22 @@ impl Rollout {
         }
     }
 
-    /// The newest format version of the released program.
-    fn released_format(&self) -> u64 {
-        format_of_release(self.release)
-    }
-
-    fn has_keys(&self) -> bool {
-        self.released_format() >= u64::from(FormatVersion::KEYS.get())
-    }
-
     fn format_of(&self, name: &str) -> Option<u64> {
         self.cluster.health(name)?.1["format_version"].as_u64()
     }
 }
 
-/// Returns the newest format version that the released commit knows.
-fn format_of_release(release: &str) -> u64 {
-    match release {
-        released::FIRST => 1,
-        released::SECOND => 6,
-        released::THIRD => 7,
-        released::FOURTH => 8,
-        released::FIFTH => 9,
-        released::SIXTH => 10,
-        _ => panic!("{release} is not a release"),
-    }
-}
-
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
-    without_tls("the released program has neither");
-    let mut rollout = Rollout::start(released::FIRST);
-    rollout.stop_writing_through(1);
-    rollout.cluster.terminate("client1");
-    rollout.start_node("client1", Version::Newest);
-    rollout.cluster.wait_healthy("client1");
-    rollout.write_through(1);
-    for _ in 0..20 {
-        // The test's client would give up before this timeout, so the node must not wait for it.
-        let client = rollout.cluster.client(1);
-        let refused = client.call(Method::PUT, "/keys/a?timeout_ms=60000", &[], "1").unwrap();
-        assert_eq!(refused.status, 503);
-        assert_eq!(refused.json["error"], "Not all nodes know keys yet");
-    }
-    rollout.stop_writing_through(1);
-    rollout.stop_writing_through(2);
-    assert_eq!(rollout.failed, [""; 0], "no write fails");
-    let values = rollout.cluster.agreed_values(&["learner1", "learner2"]);
-    testkit::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
-    without_tls("the released program has neither");
-    upgrade_and_go_back(released::FIRST);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
-    upgrade_and_go_back(released::SECOND);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
-    upgrade_and_go_back(released::THIRD);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
-    upgrade_and_go_back(released::FOURTH);
-}
-
-#[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn a_cluster_is_upgraded_from_the_fifth_release_while_its_keys_are_in_use() {
-    upgrade_and_go_back(released::FIFTH);
-}
-
-#[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
-fn a_cluster_is_upgraded_from_the_sixth_release_while_its_keys_are_in_use() {
-    upgrade_and_go_back(released::SIXTH);
-}
-
-fn upgrade_and_go_back(release: &'static str) {
     let mut rng = rng("a_cluster_is_upgraded");
-    let mut rollout = Rollout::start(release);
+    let mut rollout = Rollout::start();
     rollout.replace_all(Version::Held, &mut rng);
     let voting = [Role::Acceptor, Role::Learner, Role::Proposer];
     let voting: Vec<String> =
         voting.iter().flat_map(|role| rollout.cluster.names_of(*role)).collect();
     for name in &voting {
-        let held = Some(rollout.released_format());
+        let held = Some(released::LAST_FORMAT);
         // A proposer that has just started reports version 1 until a learner has told it more.
         let known = || Some(rollout.format_of(name)).filter(|format| *format >= held);
         let format = rollout.cluster.poll(&format!("{name} knows the format"), known);
@@ -279,9 +178,6 @@ fn upgrade_and_go_back(release: &'static str) {
     let values = rollout.cluster.agreed_values(&["learner1", "learner2"]);
     testkit::load::Books(std::mem::take(&mut rollout.sent)).check(&values);
 
-    if rollout.released_format() == u64::from(FormatVersion::NEWEST.get()) {
-        return;
-    }
     // From here on there is no way back: the released program refuses the directories.
     for name in ["learner2", "acceptor3"] {
         rollout.cluster.terminate(name);

@@ -6,7 +6,6 @@ use testkit::layout::apart;
 
 use crate::Cluster;
 use crate::support::raw;
-use crate::support::released;
 
 const PROPOSERS: [&str; 3] = ["proposer1", "proposer2", "proposer3"];
 
@@ -75,14 +74,6 @@ fn a_learner_remembers_after_a_restart_whether_it_has_caught_up() {
 #[test]
 fn serializable_reads_find_an_old_key_while_a_new_learner_catches_up() {
     check_reads_beside_a_new_learner(start_with_data(Cluster::prepare(|_| {})));
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn released_nodes_pass_over_a_new_learner_that_catches_up() {
-    apart("each node has its own program");
-    let cluster = released::all_but("learner2", |_| {});
-    check_reads_beside_a_new_learner(start_with_data(cluster));
 }
 
 #[test]

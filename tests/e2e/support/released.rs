@@ -1,8 +1,7 @@
 //! The released programs, which `tests/support/released.sh` builds from the git history.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-
-use paxosd::config::Config;
 
 use crate::Cluster;
 
@@ -27,25 +26,28 @@ pub(crate) const SIXTH: &str = "a5c74631";
 /// The seventh release, version 0.5.0. It has format 11.
 pub(crate) const SEVENTH: &str = "0ac8c190";
 
+/// The last release. It is the only one beside whose nodes the program under test must run.
+pub(crate) const LAST: &str = SEVENTH;
+
+/// The newest format version of the last release. It refuses a file with a higher `format_max`.
+pub(crate) const LAST_FORMAT: u64 = 11;
+
 /// Returns the path of a release's binary. Mark each test that calls this with
-/// `#[ignore = "needs the older releases: tests/support/released.sh"]`, or "the last two releases".
+/// `#[ignore = "needs the last release: tests/support/released.sh"]`, or "the older releases".
 pub(crate) fn program(commit: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
     let program = released.join(commit).join("paxosd");
-    assert!(program.exists(), "{} is missing: run tests/support/released.sh", program.display());
+    assert!(program.exists(), "the binary is missing: run tests/support/released.sh {commit}");
     program
 }
 
-/// A cluster of which nothing runs yet. Only the node `new` gets the program under test, and all
-/// others that of the second release.
-pub(crate) fn all_but(new: &str, change: impl FnOnce(&mut Config)) -> Cluster {
-    let mut cluster = Cluster::prepare(|config| {
-        change(config);
-        // The second release refuses a file with a higher number.
-        config.cluster.format_max = 6;
-    });
-    for name in cluster.names().into_iter().filter(|name| name != new) {
-        cluster.programs.insert(name, program(SECOND));
-    }
+/// Returns ten nodes, of which none runs yet. The nodes `old` get the program of the last release.
+/// The file has no `format_max`, so each node allows the newest format of its own program.
+pub(crate) fn beside_last_release(old: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(|_| {});
+    let text = fs::read_to_string(cluster.config_file()).unwrap();
+    let lines = text.split_inclusive('\n').filter(|line| !line.contains("format_max:"));
+    fs::write(cluster.config_file(), lines.collect::<String>()).unwrap();
+    cluster.programs.extend(old.iter().map(|name| ((*name).to_owned(), program(LAST))));
     cluster
 }

@@ -15,7 +15,6 @@ use self::send::{Effect, Request, Verdict};
 use crate::Cluster;
 use crate::rng;
 use crate::support::raw;
-use crate::support::released;
 use crate::support::segment::with_segments_of;
 
 /// The smallest frame that holds the smallest batch.
@@ -165,21 +164,6 @@ fn no_number_of_a_caller_ends_a_node() {
             assert_ne!(answer.status, 500, "{call} with {number}: {}", answer.body);
         }
     }
-    check_learners_store_everything(&cluster);
-}
-
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_large_write_is_refused_beside_released_nodes() {
-    let mut cluster =
-        released::all_but("client1", |config| with_segments_of(config, SMALL_FRAME_BYTES));
-    cluster.start_all();
-    cluster.wait_for_format();
-    let write =
-        |bytes| raw::post(cluster.node("client1").api_port, "/txn", &repeating_txn(bytes, 0));
-
-    write(SMALL_FRAME_BYTES / 4).problem(413, "Payload too large");
-    assert_eq!(write(cluster.config.command_bytes_max() / 4 - 100).json()["succeeded"], true);
     check_learners_store_everything(&cluster);
 }
 

@@ -124,14 +124,14 @@ fn callers_can_have_a_ca_of_their_own_which_makes_no_nodes() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn a_cluster_with_tokens_and_tls_is_upgraded_and_then_gets_prefixes() {
     let mut cluster = encrypted(|config| {
         ask_for_tokens(config);
-        config.cluster.format_max = 6;
+        config.cluster.format_max = released::LAST_FORMAT;
     });
     let names = cluster.names();
-    let released = |name: &String| (name.clone(), released::program(released::SECOND));
+    let released = |name: &String| (name.clone(), released::program(released::LAST));
     cluster.programs.extend(names.iter().map(released));
     cluster.start_all();
     cluster.wait_for_format();
@@ -152,9 +152,6 @@ fn a_cluster_with_tokens_and_tls_is_upgraded_and_then_gets_prefixes() {
     set_callers(&cluster, &[TEAM_A]);
     cluster.poll("team A writes", || (exit(&cluster, "a", "keys put a/1 x") == 0).then_some(()));
     assert_eq!(exit(&cluster, "a", "keys get client1"), 4);
-    let refused = paxosd(&cluster, "lock a/job -- true", &[("PAXOSD_TOKEN", "a")]);
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(!refused.status.success() && said.contains("format version 7"), "{said}");
 }
 
 /// A cluster that requires TLS, of which nothing runs yet. Its certificates are in `tls`.

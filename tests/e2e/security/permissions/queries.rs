@@ -1,12 +1,11 @@
 //! The check of rights and the learner read a query alike, however it is written.
 
 use serde_json::{Value, json};
-use testkit::http::TOKEN;
 use testkit::secured::{ask_for_tokens, without_tls};
 
 use super::{ask, cluster_of, prepare, set_callers};
 use crate::Cluster;
-use crate::support::released::{THIRD, program};
+use crate::support::released::{LAST, LAST_FORMAT, program};
 
 const PLUS: (&str, &str) = ("plus", "may: [read, write], prefixes: ['a+b/']");
 const SPACE: (&str, &str) = ("space", "may: [read, write], prefixes: ['a b/']");
@@ -14,7 +13,7 @@ const SPACE: (&str, &str) = ("space", "may: [read, write], prefixes: ['a b/']");
 #[test]
 fn a_caller_gets_only_its_keys_however_it_writes_the_query() {
     let cluster = cluster_of(&[PLUS, SPACE]);
-    check(&cluster, SPACE.0);
+    check(&cluster);
     let port = cluster.node("client1").api_port;
     let delete = |token| ask(port, token, "DELETE /keys?prefix=a+b/", &Value::Null);
     assert_eq!(delete(PLUS.0).status, 403);
@@ -22,30 +21,24 @@ fn a_caller_gets_only_its_keys_however_it_writes_the_query() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
+#[ignore = "needs the last release: tests/support/released.sh"]
 fn a_released_node_beside_a_new_one_gives_no_caller_foreign_keys() {
     without_tls("the callers here show tokens of their own");
-    for (released, plus_reaches) in [("learner1", SPACE.0), ("client1", PLUS.0)] {
+    for released in ["learner1", "client1"] {
         let mut cluster = prepare(|config| {
             ask_for_tokens(config);
-            config.cluster.format_max = 7;
+            config.cluster.format_max = LAST_FORMAT;
         });
         set_callers(&cluster, &[PLUS, SPACE]);
-        cluster.programs.insert(released.to_owned(), program(THIRD));
+        cluster.programs.insert(released.to_owned(), program(LAST));
         cluster.start_all();
-        cluster.poll("the cluster knows prefixes", || {
-            (cluster.health("learner1")?.1["format_version"] == 7).then_some(())
-        });
-        check(&cluster, plus_reaches);
-        if released == "learner1" {
-            let port = cluster.node("client1").api_port;
-            assert_eq!(ask(port, TOKEN, "GET /keys/a+b/1?raw", &Value::Null).body, "\"plus\"");
-        }
+        cluster.wait_for_format();
+        check(&cluster);
     }
 }
 
-/// Each caller lists its own key or is refused. `prefix=a+b/` is the prefix of `plus_reaches`.
-fn check(cluster: &Cluster, plus_reaches: &str) {
+/// Each caller lists its own key or is refused. In a query, `+` stands for a space.
+fn check(cluster: &Cluster) {
     let port = cluster.node("client1").api_port;
     let own = [(PLUS.0, "a%2Bb/"), (SPACE.0, "a%20b/")];
     for (token, prefix) in own {
@@ -62,7 +55,7 @@ fn check(cluster: &Cluster, plus_reaches: &str) {
             answer.status
         };
         assert_eq!(list(&format!("prefix={prefix}")), 200);
-        assert_eq!(list("prefix=a+b/"), if token == plus_reaches { 200 } else { 403 });
+        assert_eq!(list("prefix=a+b/"), if token == SPACE.0 { 200 } else { 403 });
         for query in [format!("%70refix={prefix}"), format!("%70refix=&prefix={prefix}")] {
             assert!([200, 400, 403].contains(&list(&query)), "{query}");
         }

@@ -15,7 +15,6 @@ use super::removal::Stream;
 use super::{ask, base64, paxosd, prepare, start_together};
 use crate::Cluster;
 use crate::backups::backup_files::done;
-use crate::support::released;
 
 #[test]
 fn one_command_adds_a_user_on_all_ten_nodes_and_one_revokes_it() {
@@ -168,22 +167,14 @@ fn a_backup_needs_its_own_right_and_brings_users_back_without_their_logins() {
 
 #[test]
 fn a_node_without_the_setting_is_no_way_in_and_why_names_it() {
-    let cluster = enabled_but_for_client2(|_| {});
+    let cluster = enabled_but_for_client2();
     let why = paxosd(&cluster, "why", &[]);
     let text = String::from_utf8_lossy(&why.stdout);
     assert!(text.contains("do not count at client2") && !why.status.success(), "{why:?}");
 }
 
-#[test]
-#[ignore = "needs the older releases: tests/support/released.sh"]
-fn a_released_client_node_is_no_way_past_the_users() {
-    enabled_but_for_client2(|cluster| {
-        cluster.programs.insert("client2".to_owned(), released::program(released::THIRD));
-    });
-}
-
 /// Enables the users, starts `client2` again without the setting, and checks that it serves nobody.
-fn enabled_but_for_client2(change: impl FnOnce(&mut Cluster)) -> Cluster {
+fn enabled_but_for_client2() -> Cluster {
     without_tls("the callers here are anonymous");
     apart("one node has a file of its own");
     let mut cluster = Cluster::ten_with(with_only_users);
@@ -204,7 +195,6 @@ fn enabled_but_for_client2(change: impl FnOnce(&mut Cluster)) -> Cluster {
     write_config(&config, &file);
     cluster.terminate("client2");
     cluster.own_files.insert("client2".to_owned(), file);
-    change(&mut cluster);
     cluster.start_node("client2");
     cluster.wait_connected("client2");
     for (call, body) in calls().into_iter().chain([("GET /watch/keys?key=a", Value::Null)]) {
