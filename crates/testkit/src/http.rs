@@ -32,7 +32,7 @@ pub struct Http {
     pub(crate) client: Client,
 }
 
-/// A caller of one node. It shows [`TOKEN`] in every request.
+/// A caller of one node. It shows [`TOKEN`] in every request that has no other `authorization`.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub(crate) runtime: Handle,
@@ -222,10 +222,11 @@ impl Caller {
         headers: &[(&'static str, &str)],
         body: &str,
     ) -> Request<Full<Bytes>> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("http://{}{path}", self.to))
-            .header(AUTHORIZATION, format!("Bearer {TOKEN}"));
+        let mut request =
+            Request::builder().method(method).uri(format!("http://{}{path}", self.to));
+        if headers.iter().all(|(name, _)| AUTHORIZATION != *name) {
+            request = request.header(AUTHORIZATION, format!("Bearer {TOKEN}"));
+        }
         for (name, value) in headers {
             request = request.header(*name, value.as_bytes());
         }

@@ -39,6 +39,9 @@ const ANSWERS: &str = "answers.json";
 /// The file in an archive with a backup.
 pub(super) const BACKUP: &str = "old.backup";
 
+/// The data of the formats 3 and 4 records the removal of this node.
+const REMOVED_ACCEPTOR: &str = "acceptor3";
+
 pub(crate) fn archive(name: &str) -> String {
     format!("{}/tests/e2e/releases/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"))
 }
@@ -174,6 +177,7 @@ fn make_data_without_keys(format: u64) {
     let mut cluster = Cluster::prepare(|config| {
         configure_format(config, format);
         config.cluster.format_max = format;
+        config.api.admin_calls = true;
     });
     start_release(&mut cluster, released::SEVENTH);
     for number in 0..100 {
@@ -181,7 +185,9 @@ fn make_data_without_keys(format: u64) {
         assert_eq!(response.unwrap().json["index"], number + 1);
         if number == 50 && format >= 3 {
             let mut remove = Command::new(released::program(released::SEVENTH));
-            remove.args(["members", "remove", "acceptor3", "--config"]).arg(cluster.config_file());
+            remove
+                .args(["members", "remove", REMOVED_ACCEPTOR, "--config"])
+                .arg(cluster.config_file());
             done(&remove.output().unwrap());
         }
     }
@@ -214,7 +220,9 @@ fn opens_whole_without_keys(format: u64) {
         config.learner.retain_values = 0;
     });
     let expected = unpack(&cluster, &format!("format-{format}"));
-    cluster.start_all();
+    let mut nodes = cluster.names();
+    nodes.retain(|name| format < 3 || name != REMOVED_ACCEPTOR);
+    cluster.start_processes(&nodes);
     cluster.wait_for_format();
     assert_eq!(acceptors(&cluster), expected["acceptors"]);
     let oldest_index = usize::try_from(expected["oldest_index"].as_u64().unwrap()).unwrap();

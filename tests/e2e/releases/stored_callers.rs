@@ -6,16 +6,16 @@
 
 use std::process::Command;
 
+use hyper::Method;
 use paxosd::config::Config;
 use serde_json::{Value, json};
-use testkit::http::TOKEN;
+use testkit::http::{HttpResponse, TOKEN};
 use testkit::secured::{ask_for_tokens, without_tls};
 
 use super::stored::{BACKUP, directories, pack, start_release, unpack};
 use crate::Cluster;
 use crate::backups::archive::tools::Running;
 use crate::backups::backup_files::{done, paxosd};
-use crate::support::raw::{self, Raw};
 use crate::support::released;
 use crate::support::segment::with_segments_of;
 
@@ -142,27 +142,29 @@ fn write_round(cluster: &Cluster, guest: &str, round: &str) -> Vec<Write> {
 }
 
 fn write(cluster: &Cluster, token: &str, path: &str, idempotency_key: &str, body: &str) -> Write {
-    let authorization = format!("authorization: Bearer {token}");
-    let key_header = format!("idempotency-key: {idempotency_key}");
-    let headers = [&authorization, &key_header, "content-type: application/json"];
-    let port = cluster.node("client1").api_port;
-    let response = raw::call(port, "POST", path, &headers, body.as_bytes());
-    assert_eq!(response.status, 200, "{path} {body}: {}", response.body);
+    let authorization = format!("Bearer {token}");
+    let headers = [
+        ("authorization", &*authorization),
+        ("idempotency-key", idempotency_key),
+        ("content-type", "application/json"),
+    ];
+    let response = cluster.client(1).call(Method::POST, path, &headers, body).unwrap();
+    assert_eq!(response.status, 200, "{path} {body}: {}", response.json);
     Write {
         token: token.to_owned(),
         path: path.to_owned(),
         idempotency_key: idempotency_key.to_owned(),
         body: body.to_owned(),
-        response: response.json(),
+        response: response.json,
     }
 }
 
 /// Returns the list, the events that the user `guest` reads, and the keys with their authors.
 fn contents(cluster: &Cluster, guest: &str) -> Value {
     let field = |token, path, name: &str| {
-        let response = get(cluster, token, path);
-        assert_eq!(response.status, 200, "{path}: {}", response.body);
-        response.json()[name].take()
+        let mut response = get(cluster, token, path);
+        assert_eq!(response.status, 200, "{path}: {}", response.json);
+        response.json[name].take()
     };
     json!({
         "values": field(TOKEN, "/read?from=1&filter=unnamed", "values"),
@@ -171,7 +173,7 @@ fn contents(cluster: &Cluster, guest: &str) -> Value {
     })
 }
 
-fn get(cluster: &Cluster, token: &str, path: &str) -> Raw {
-    let authorization = format!("authorization: Bearer {token}");
-    raw::call(cluster.node("client1").api_port, "GET", path, &[&authorization], b"")
+fn get(cluster: &Cluster, token: &str, path: &str) -> HttpResponse {
+    let headers = [("authorization", &*format!("Bearer {token}"))];
+    cluster.client(1).call(Method::GET, path, &headers, "").unwrap()
 }
