@@ -2,9 +2,9 @@
 //!
 //! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and so on. Each
 //! has the directories of acceptors and learners, and `answers.json`: what their cluster answered.
-//! `stored_*.rs` have more data of clusters, and `machines/stored*.rs` and `takeover/stored.rs` have
-//! that of `paxosd etcd`. The `make_…` tests record how the data was made. To make an archive again,
-//! build its release with `tests/support/released.sh COMMIT`, and run its test with `--ignored`.
+//! `stored_*.rs` have more data of clusters. `machines/stored*.rs` and `takeover/stored.rs` have
+//! that of `paxosd etcd`. The `make_…` tests record how the data was made. To make it again, build
+//! the release with `tests/support/released.sh COMMIT`, and run that test with `--ignored`.
 
 use std::fs;
 use std::path::Path;

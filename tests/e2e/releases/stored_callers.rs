@@ -58,7 +58,10 @@ fn make_the_stored_data_of_the_seventh_release_with_callers() {
     run(&format!("backup {BACKUP}"));
 
     let answers = json!({
-        "guest": guest, "revoked": revoked, "writes": writes, "contents": contents(&cluster, &guest),
+        "guest": guest,
+        "revoked": revoked,
+        "writes": writes,
+        "contents": contents(&cluster, &guest),
     });
     pack(&mut cluster, NAME, &answers, &[BACKUP, ARCHIVE]);
 }

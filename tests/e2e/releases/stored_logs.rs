@@ -4,6 +4,8 @@
 //! `stored.rs` says how to make the data again.
 
 use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
 
 use hyper::Method;
 use paxosd::config::Config;
@@ -165,7 +167,7 @@ fn put(cluster: &Cluster, headers: &[(&'static str, &str)]) -> HttpResponse {
 fn slots_of(cluster: &Cluster, write: impl FnOnce()) -> u64 {
     let newest_slot = || cluster.number("learner1", "delivered_slot").unwrap();
     // The commands with which a leader begins must not be counted.
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    sleep(Duration::from_secs(2));
     let before = newest_slot();
     write();
     newest_slot() - before
