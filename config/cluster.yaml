@@ -163,7 +163,7 @@ limits:
 
 api:
   protocol_calls: false         # allow /prepare, /accept and /learn. They are for experiments, and
-                                # wrong calls can make the nodes disagree. `paxosd dev` allows them
+                                # they interrupt the leader. `paxosd dev` allows them
   # admin_calls: false          # allow `paxosd members` to change which acceptors vote. Whoever
                                 # reaches a proposer can do it then. With tokens, those decide
   # tokens_file: tokens.yaml    # the tokens of callers; without it, everybody may read and write

@@ -385,8 +385,8 @@ section! {
 section! {
     /// Optional features of the API port, and who may use them.
     Api {
-        /// Whether `/prepare`, `/accept` and `/learn` are allowed. A caller who ignores Paxos's
-        /// rule for choosing the value to propose can make the nodes disagree.
+        /// Whether `/prepare`, `/accept` and `/learn` are allowed. They are for experiments:
+        /// a call of `/prepare` interrupts the leader.
         protocol_calls: bool = false, [flag], now;
         /// Whether callers may change which acceptors vote, in a cluster that requires no tokens.
         /// If set, anyone who can reach a proposer may do so. A cluster with tokens ignores this

@@ -153,7 +153,7 @@ impl BallotService {
         let status = self.acceptor.status();
         let highest = status.highest_voted.max(status.trimmed_slot);
         let slot = fields.slot.map_or(highest.next(), Slot::new);
-        let batch = manual_batch(ballot, slot, value.get(), origin);
+        let batch = manual_batch(slot, value.get(), origin);
         let accept =
             ToAcceptor::Accept { ballot, slot, first_unchosen: Slot::ZERO, learner: None, batch };
         let reply = self.ask_acceptor(accept).await?;
@@ -226,17 +226,17 @@ fn nack_response(reply: &Reply) -> HttpResult {
         Refusal::Trimmed(slot) => format!("Slots through {slot} are chosen and trimmed"),
         Refusal::BeyondWindow(slot) => format!("Slots beyond {slot} are not accepted yet"),
         Refusal::OtherValue => {
-            "Another value was accepted in this slot under this number".to_owned()
+            "Another proposal was accepted in this slot: name a free slot".to_owned()
         }
         Refusal::NotPromised => "This number was not promised: prepare it first".to_owned(),
     };
     Ok(json_response(StatusCode::OK, &json!({ "status": "rejected", "message": message })))
 }
 
-/// Builds the batch for a hand-written value. Its session id is a hash of the request, so the same
-/// call to several acceptors produces the same batch.
-fn manual_batch(ballot: Ballot, slot: Slot, value: &str, origin: NodeId) -> Batch {
-    let text = format!("{}/{slot}/{origin}/{value}", ballot.proposal_number());
+/// Builds the batch for a hand-written value. Its session id is a hash of the request without the
+/// ballot, so calls to several acceptors, and a retry with a higher ballot, produce the same batch.
+fn manual_batch(slot: Slot, value: &str, origin: NodeId) -> Batch {
+    let text = format!("{slot}/{origin}/{value}");
     let digest = paxosd_core::types::xxh3::xxh3_128(text.as_bytes());
     let session = SessionId::by_hand(digest);
     let command = |sequence, operation| Command {

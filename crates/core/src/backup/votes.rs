@@ -66,10 +66,12 @@ impl OldVotes {
     pub fn choose(&self, slot: Slot) -> Option<(Ballot, &Batch, bool)> {
         let votes = self.slots.get(&slot)?;
         let is_lowest = planted(Bug::RecoverLowestBallot);
-        let (ballot, (batch, _)) =
-            if is_lowest { votes.first_key_value() } else { votes.last_key_value() }?;
+        let highest = votes.iter().max_by_key(|(ballot, _)| ballot.precedence());
+        let (ballot, (batch, _)) = if is_lowest { votes.first_key_value() } else { highest }?;
         let quorum = Quorum::majority(self.epoch.acceptors.keys().copied().collect()).ok()?;
-        Some((*ballot, batch, votes.values().any(|(_, voters)| quorum.is_phase2(voters))))
+        let is_chosen =
+            votes.iter().any(|(ballot, (_, voters))| quorum.is_chosen(*ballot, *voters));
+        Some((*ballot, batch, is_chosen))
     }
 
     /// Delivers the slots after the last slot of `state_machine` that may have been chosen: all

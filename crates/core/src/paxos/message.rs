@@ -259,7 +259,8 @@ pub enum Refusal {
     Trimmed(Slot),
     /// The slot is too far ahead. This is the highest slot that the acceptor accepts now.
     BeyondWindow(Slot),
-    /// The acceptor has accepted another value with this ballot in this slot.
+    /// The acceptor has accepted another value in this slot: with this ballot, or with any ballot
+    /// if this one was entered by hand (`POST /accept`).
     OtherValue,
     /// The ballot was entered by hand (`POST /accept`), and is not the last ballot that the
     /// acceptor promised.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use super::planted::{Bug, planted};
 use super::{NodeId, ProposerId};
 
 /// A random number that a proposer draws at each start. Proposers store nothing on disk, so this
@@ -60,6 +61,15 @@ impl Ballot {
     #[must_use]
     pub const fn is_manual(self) -> bool {
         self.incarnation.0 == 0
+    }
+
+    /// Orders the votes of one slot for the value rule (PMS §2.2, P2c): the vote with the greatest
+    /// precedence names the only value that may have been chosen.
+    ///
+    /// A person may ignore that rule, and an acceptor that has missed a chosen value cannot notice
+    /// it. So every leader's ballot takes precedence over every manual ballot.
+    pub(crate) fn precedence(self) -> impl Ord {
+        (!self.is_manual() || planted(Bug::ManualOutranksLeader), self)
     }
 }
 

@@ -50,6 +50,12 @@ bugs! {
     AcceptBelowPromise,
     /// An acceptor that accepts a ballot does not promise it.
     AcceptWithoutPromise,
+    /// An acceptor lets a manual proposal replace its vote for another value.
+    ManualReplacesVote,
+    /// A manual proposal counts as chosen with the votes of a majority.
+    ManualMajorityChooses,
+    /// A manual vote with a higher ballot takes precedence over the vote for a leader.
+    ManualOutranksLeader,
     /// A proposer treats the first page of a promise as the whole promise.
     EndAfterOnePage,
     /// An acceptor trims slots that only one learner has on disk.

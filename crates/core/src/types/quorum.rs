@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::AcceptorId;
 use super::planted::{Bug, planted};
+use super::{AcceptorId, Ballot};
 
 /// The acceptors, and how many of them must reply in each phase. A `Quorum` can only be created if
 /// every phase-1 quorum and every phase-2 quorum have a member in common (Flexible Paxos §3, which
@@ -109,6 +109,17 @@ impl Quorum {
     #[must_use]
     pub fn is_phase2(&self, tally: &Tally) -> bool {
         tally.count_members_of(self) >= self.phase2_size
+    }
+
+    /// Whether the votes in `tally`, all for one value at `ballot`, prove that the value is chosen.
+    ///
+    /// A manual ballot needs all acceptors. Any other acceptor may hold a leader's vote for the
+    /// slot, and the next leader would prefer that vote.
+    pub(crate) fn is_chosen(&self, ballot: Ballot, tally: Tally) -> bool {
+        if ballot.is_manual() && !planted(Bug::ManualMajorityChooses) {
+            return tally.count_members_of(self) == self.acceptors.len();
+        }
+        self.is_phase2(&tally)
     }
 }
 

@@ -202,9 +202,6 @@ fn try_sizes(test: &str, layout: Layout, limits: fn(&mut Config)) {
 }
 
 /// Lets an acceptor vote for the longest value that `/accept` takes, and offers it a longer one.
-///
-/// It keeps the rules of Paxos: the slot is free, and a quorum has promised. Otherwise the next
-/// leader could put this value in the place of a chosen one.
 fn vote_by_hand(cluster: &Cluster) {
     let limits = &cluster.config.limits;
     let post = |node, path, body: &str| {

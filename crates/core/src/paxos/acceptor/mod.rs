@@ -166,7 +166,8 @@ pub struct Acceptor {
     votes: BTreeMap<Slot, Accepted>,
     /// Remembers votes for a leader that a manual proposal (`POST /accept`) has overwritten: for
     /// each such slot, the leader's ballot. A new leader needs that ballot to tell whether an
-    /// earlier proposal to end the epoch can still be chosen.
+    /// earlier proposal to end the epoch can still be chosen. Only journals of version 0.5.0 and
+    /// older contain such votes.
     replaced_leader_ballots: BTreeMap<Slot, Ballot>,
     /// The highest slot that the acceptor has voted in, even if that vote is trimmed. A new epoch
     /// makes earlier votes void, and resets this to the slot that ended the previous epoch.
@@ -554,13 +555,16 @@ impl Acceptor {
         if slot > limit {
             return Some(Refusal::BeyondWindow(limit));
         }
+        let vote = self.votes.get(&slot)?;
         // Learners count votes by slot and ballot, so that pair must never have two values.
-        match self.votes.get(&slot) {
-            Some(vote) if vote.ballot == ballot && vote.batch != *batch => {
-                Some(Refusal::OtherValue)
-            }
-            _ => None,
+        if vote.ballot == ballot && vote.batch != *batch {
+            return Some(Refusal::OtherValue);
         }
+        // The earlier vote may be part of a chosen value. A leader has checked that in phase 1, but
+        // a person may not have. So a manual proposal can only repeat a manual vote's value.
+        let is_repeated = vote.ballot.is_manual() && vote.batch == *batch;
+        (ballot.is_manual() && !is_repeated && !planted(Bug::ManualReplacesVote))
+            .then_some(Refusal::OtherValue)
     }
 
     /// Records a learner's report, and trims the slots that a majority of the learners has on disk.

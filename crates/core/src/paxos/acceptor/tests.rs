@@ -175,6 +175,22 @@ fn a_ballot_written_by_hand_needs_its_own_promise() {
 }
 
 #[test]
+fn a_ballot_written_by_hand_replaces_no_vote_for_a_leader_or_for_another_value() {
+    let mut harness = Harness::formed();
+    let [first, second] = [901, 1001].map(|number| Ballot::from_proposal_number(number).unwrap());
+    harness.accept(ballot(5, 1), 1, "a");
+    harness.prepare(first);
+    for value in ["a", "b"] {
+        assert_eq!(harness.accept(first, 1, value), refused_slot(first, 1, Refusal::OtherValue));
+    }
+    assert_eq!(harness.accept(first, 2, "b"), voted(first, 2, "b"));
+    harness.prepare(second);
+    assert_eq!(harness.accept(second, 2, "c"), refused_slot(second, 2, Refusal::OtherValue));
+    assert_eq!(harness.accept(second, 2, "b"), voted(second, 2, "b"));
+    assert_eq!(harness.accept(ballot(11, 1), 2, "c"), voted(ballot(11, 1), 2, "c"));
+}
+
+#[test]
 fn long_promises_come_in_pages_and_one_value_always_fits() {
     let mut harness = Harness::formed();
     let long = "x".repeat(PAGE_BYTES * 2);

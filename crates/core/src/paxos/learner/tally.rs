@@ -95,8 +95,9 @@ impl Votes {
             self.forget_slot(slot);
             return batch.map(|batch| Chosen { ballot, batch });
         }
-        let (&ballot, chosen) =
-            proposals.iter().find(|(_, proposal)| quorum.is_phase2(&proposal.votes))?;
+        let (&ballot, chosen) = proposals
+            .iter()
+            .find(|(ballot, proposal)| quorum.is_chosen(**ballot, proposal.votes))?;
         let digest = chosen.digest?;
         // The acceptors may have accepted the same value again at a higher ballot, and have sent it
         // with that ballot.
