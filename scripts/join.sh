@@ -58,7 +58,7 @@ while (($(number learner1 delivered_index) < values)); do
         printf 'the values were not written within %s s\n' "$fill_s" >&2
         exit 1
     fi
-    "$bin" bench write --clients 8 --values 1000 --requests 1000 >/dev/null
+    "$bin" bench write --append-to-list --clients 8 --values 1000 --requests 1000 >/dev/null
 done
 printf '%s values written in %s s\n' "$(number learner1 delivered_index)" $((SECONDS - begun))
 until_true 60 has_deleted

@@ -133,7 +133,7 @@ stop() {
 # load WORK OPTION...: runs one kind of load.
 load() {
     say "running: $*"
-    "$counting" bench "$@" --seconds "$seconds" --warmup-seconds 0 >"$work/load" 2>&1 ||
+    "$counting" bench "$@" --append-to-list --seconds "$seconds" --warmup-seconds 0 >"$work/load" 2>&1 ||
         fail "this load failed: $(<"$work/load")"
 }
 

@@ -160,7 +160,7 @@ def main() -> None:
             config = str(data / "cluster.dev.yaml")
             load = [paxosd, "bench", "write", "--rate", str(options.rate), "--config", config]
             load += ["--seconds", str(round(seconds)), "--warmup-seconds", "0"]
-            load += ["--value-bytes", str(options.value_bytes)]
+            load += ["--value-bytes", str(options.value_bytes), "--append-to-list"]
             bench = subprocess.Popen(load, stdout=subprocess.PIPE, text=True)
             stop, failures = threading.Event(), list[str]()
             rate = options.key_rate / KEY_WRITERS

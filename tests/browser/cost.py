@@ -74,7 +74,8 @@ def ticks(nodes: list[int]) -> int:
 def time_per_write(paxosd: str, nodes: list[int]) -> float:
     """Writes as fast as possible for five seconds. Returns microseconds of processor time."""
     before = ticks(nodes)
-    command = [paxosd, "bench", "write", "--seconds=5", "--warmup-seconds=0", "--output=json"]
+    command = [paxosd, "bench", "write", "--append-to-list", "--output=json"]
+    command += ["--seconds=5", "--warmup-seconds=0"]
     report = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     return (ticks(nodes) - before) * TICK_US / int(report["writes"]["granted"])
 

@@ -56,7 +56,7 @@ logs --limit 3
 why
 health --name acceptor1
 members
-bench write --clients 2 --requests 10
+bench write --append-to-list --clients 2 --requests 10
 COMMANDS
     paxosd backup "$BATS_TEST_TMPDIR/now.backup"
     [ -s "$BATS_TEST_TMPDIR/now.backup" ]

@@ -98,7 +98,8 @@ fn the_verbs_write_and_count_nothing_in_another_cluster() {
     }
     let logs = paxosd(&["logs", "--config", &file]);
     assert!(String::from_utf8_lossy(&logs.stderr).contains(&other));
-    let load = ["bench", "write", "--requests", "3", "--clients", "1", "--config", &file];
+    let load =
+        ["bench", "write", "--append-to-list", "--requests=3", "--clients=1", "--config", &file];
     assert_eq!(paxosd(&load).status.code(), Some(3));
     assert!(cluster.values("learner1").is_empty());
 }

@@ -6,12 +6,14 @@ use serde_json::{Value, json};
 use testkit::secured::without_tls;
 
 use crate::Cluster;
+use crate::keys::commands::{command, ok, start};
 
 #[test]
 fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
     testkit::turns::heavy("it runs a load");
     let cluster = Cluster::start();
-    let load = ["write", "--requests", "300", "--clients", "8", "--values", "3"];
+    let load =
+        ["write", "--append-to-list", "--requests", "300", "--clients", "8", "--values", "3"];
     let report = report(&cluster, &load);
     let writes = &report["writes"];
     assert_eq!((&writes["granted"], &writes["failed"]), (&json!(300), &json!({})), "{report}");
@@ -22,6 +24,28 @@ fn a_load_of_so_many_writes_leaves_so_many_values_and_says_so() {
     let turns = |acceptor: &Value| acceptor["turns"].as_f64().unwrap();
     let acceptors = report["acceptors"].as_array().unwrap();
     assert!(acceptors.len() == 3 && acceptors.iter().all(|it| turns(it) > 0.0), "{report}");
+}
+
+#[test]
+fn no_load_changes_the_list_or_other_keys_unless_it_is_told_to() {
+    let cluster = start();
+    ok(&cluster, "send order");
+    for key in ["000", "paxosd-bench", "paxosd-benchmark/000"] {
+        ok(&cluster, &format!("keys put {key} real"));
+    }
+    let keys = ok(&cluster, "keys export");
+    let run = |load| command(&cluster, &format!("bench {load} --requests 4")).output().unwrap();
+    for load in ["write", "mixed", "write --api list", "write --values 2"] {
+        let output = run(load);
+        assert_eq!(output.status.code(), Some(2), "{load}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("--append-to-list"), "{output:?}");
+    }
+    for load in ["read", "read-stale", "read --api etcd-json", "mixed --api etcd-json"] {
+        assert!(run(load).status.success(), "{load}");
+    }
+    ok(&cluster, "keys delete paxosd-bench/ --prefix");
+    assert_eq!(ok(&cluster, "keys export"), keys);
+    assert_eq!(cluster.values("learner1"), ["order"]);
 }
 
 #[test]
@@ -52,7 +76,7 @@ fn a_load_on_the_keys_writes_them_through_both_apis_of_etcd() {
 fn an_open_loop_keeps_its_rate_and_its_mix() {
     testkit::turns::heavy("it runs a load");
     let cluster = Cluster::start();
-    let load = ["mixed", "--requests", "100", "--rate", "200", "--reads-percent", "25"];
+    let load = ["mixed", "--append-to-list", "--requests=100", "--rate=200", "--reads-percent=25"];
     let report = report(&cluster, &load);
     assert_eq!(report["writes"]["granted"], 75, "{report}");
     assert_eq!(report["reads"]["granted"], 25, "{report}");
@@ -62,7 +86,14 @@ fn an_open_loop_keeps_its_rate_and_its_mix() {
 
 #[test]
 fn a_load_that_nobody_takes_ends_as_unavailable_and_says_why() {
-    let output = bench(&["write", "--requests", "3", "--clients", "1", "--url", "127.0.0.1:1"]);
+    let output = bench(&[
+        "write",
+        "--append-to-list",
+        "--requests=3",
+        "--clients=1",
+        "--url",
+        "127.0.0.1:1",
+    ]);
     assert_eq!(output.status.code(), Some(3));
     let complaint = String::from_utf8_lossy(&output.stderr);
     assert!(complaint.contains("no request succeeded: 3x cannot connect"), "{complaint}");

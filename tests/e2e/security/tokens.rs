@@ -101,7 +101,7 @@ fn each_caller_may_do_what_its_token_allows_and_the_nodes_work_together() {
     for verb in [&["status"][..], &["why"], &["logs"], &["get", "client1", "/view-logs"]] {
         assert!(paxosd(&cluster, verb, Some(READER)).status.success(), "{verb:?}");
     }
-    let load = ["bench", "write", "--clients", "2", "--requests", "10"];
+    let load = ["bench", "write", "--append-to-list", "--clients", "2", "--requests", "10"];
     assert!(paxosd(&cluster, &load, Some(TOKEN)).status.success());
 }
 

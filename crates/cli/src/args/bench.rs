@@ -16,6 +16,12 @@ pub struct BenchArgs {
     /// The APIs of etcd write and read keys that begin with `paxosd-bench/`.
     #[arg(long, value_enum, default_value_t = Api::List)]
     pub api: Api,
+    /// Allow `write` and `mixed` to append their test values to the cluster's list.
+    ///
+    /// Every reader of the list gets these values, and they cannot be deleted. Use this option only
+    /// on a test cluster.
+    #[arg(long)]
+    pub append_to_list: bool,
     /// How many callers send requests at the same time.
     ///
     /// Each has its own connection.
@@ -89,7 +95,7 @@ pub struct BenchArgs {
 /// The kind of requests that a load test sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Work {
-    /// Write values. They stay in the cluster's list, unless --api selects keys.
+    /// Write keys, with an --api of etcd, or values of the list, with --append-to-list.
     Write,
     /// Read the newest value (linearizable).
     Read,

@@ -294,9 +294,9 @@ pub enum Subcommand {
     Scrub(ScrubArgs),
     /// Load-test a cluster and report throughput and latency.
     #[command(after_help = example!(
-        "paxosd bench write --clients 64"
-        "paxosd bench mixed --rate 1000 --seconds 60     # 1000 requests a second"
-        "paxosd bench write --values 1000 --clients 8    # 1000 values a request"
+        "paxosd bench write --api etcd-json --clients 64   # keys below paxosd-bench/"
+        "paxosd bench read --rate 1000 --seconds 60        # 1000 requests a second"
+        "paxosd bench write --append-to-list --values 100  # only on a test cluster"
     ))]
     Bench(BenchArgs),
     /// Write the files of a cluster with TLS and tokens, for each machine.

@@ -4,7 +4,7 @@ use serde_json::json;
 use testkit::secured;
 
 use super::put;
-use crate::keys::commands::{command, start, start_with};
+use crate::keys::commands::{start, start_with};
 use crate::support::raw;
 
 #[test]
@@ -105,16 +105,5 @@ fn only_a_listed_website_may_call_from_a_browser() {
                 assert_eq!(send("sec-fetch-site: same-origin").status, 200);
             }
         }
-    }
-}
-
-#[test]
-fn a_benchmark_warns_before_it_appends_to_the_list() {
-    let cluster = start();
-    for (load, warns) in [("write", true), ("read", false), ("write --api etcd-json", false)] {
-        let line = format!("bench {load} --requests 1 --clients 1");
-        let output = command(&cluster, &line).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("the real list"), warns);
     }
 }

@@ -40,13 +40,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the load and prints the result.
 pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
-    if args.api != Api::List && args.values > 1 {
-        return Err(Failure::new(Exit::Usage, "--values works only with --api list"));
-    }
-    if args.api == Api::List && args.keys.is_some() {
-        let problem = "--keys works only with --api etcd-json or etcd-grpc";
-        return Err(Failure::new(Exit::Usage, problem));
-    }
+    check_options(&args)?;
     let Gateways { endpoints, config, .. } =
         find_gateways(&args.gateways, &[Role::Client], env).await?;
     let requests = RequestBuilder::new(&args, load_bearer(config.as_ref(), env)?);
@@ -59,12 +53,6 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
         output::print_to_stderr(
             "warning: this is the quick build, which is much slower than a release\n  \
              to measure, run `./run.sh stop && ./run.sh`, and use target/release/paxosd",
-        );
-    }
-    if args.api == Api::List && matches!(args.work, Work::Write | Work::Mixed) {
-        output::print_to_stderr(
-            "warning: this appends to the real list of the cluster, and the values stay there\n  \
-             --api etcd-json writes keys below paxosd-bench/ instead, which you can delete",
         );
     }
     // If the client nodes are given by URL, there is no configuration, and the acceptors are
@@ -103,6 +91,26 @@ pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     let load = Rc::into_inner(load).expect("every caller has ended");
     let (results, measured) = load.tally.into_inner().finish(ended);
     print_report(&args, &Report::new(&args, results, measured, acceptors), env)
+}
+
+/// Rejects options that contradict each other, and a load that would append to the list unless the
+/// user has asked for that.
+fn check_options(args: &BenchArgs) -> Result<(), Failure> {
+    let is_list = args.api == Api::List;
+    if !is_list && args.values > 1 {
+        return Err(Failure::new(Exit::Usage, "--values works only with --api list"));
+    }
+    if is_list && args.keys.is_some() {
+        let problem = "--keys works only with --api etcd-json or etcd-grpc";
+        return Err(Failure::new(Exit::Usage, problem));
+    }
+    if is_list && matches!(args.work, Work::Write | Work::Mixed) && !args.append_to_list {
+        let problem = "this load would append test values to the list, where they stay";
+        return Err(Failure::new(Exit::Usage, problem)
+            .hint("--api etcd-json writes keys below paxosd-bench/ instead, which you can delete")
+            .append_hint("on a test cluster, add --append-to-list"));
+    }
+    Ok(())
 }
 
 /// Runs the callers until the schedule ends or Ctrl-C is pressed. After Ctrl-C, the results so far
