@@ -29,6 +29,14 @@ fn lock(cluster: &Cluster, args: &[&str]) -> Child {
     start(cluster, &[&[PAXOSD, "lock"], args].concat(), Stdio::null())
 }
 
+/// `paxosd lock` with these arguments in a terminal, whose keyboard is the child's standard input.
+/// It writes its process id to the file `holder`, and the screen to the file `screen`.
+fn lock_in_terminal(cluster: &Cluster, args: &str) -> Child {
+    let line = format!("echo $$ > holder; exec '{PAXOSD}' lock {args}");
+    // A job in the background inherits an ignored SIGINT, and the command would ignore it too.
+    start(cluster, &["env", "--default-signal", "script", "-qefc", &line, "screen"], Stdio::piped())
+}
+
 /// Runs a command line in a session of its own, in the directory of the cluster.
 fn start(cluster: &Cluster, line: &[&str], input: Stdio) -> Child {
     let mut command = Command::new("setsid");
@@ -295,10 +303,7 @@ fn with_a_terminal_the_command_reads_it_and_gets_each_sigint_once() {
         setsid sh -c 'echo $$ > daemon; exec sleep 50' &
         read line; echo $line > typed; while :; do sleep 0.05; done";
     fs::write(dir.join("job"), job).unwrap();
-    let line = format!("echo $$ > holder; exec '{PAXOSD}' lock a -- sh job");
-    // A job in the background inherits an ignored SIGINT, and the command would ignore it too.
-    let script = ["env", "--default-signal", "script", "-qec", &line, "/dev/null"];
-    let mut terminal = start(&cluster, &script, Stdio::piped());
+    let mut terminal = lock_in_terminal(&cluster, "a -- sh job");
     let mut keys = terminal.stdin.take().unwrap();
     let (holder, daemon) = (process_in(&cluster, "holder"), process_in(&cluster, "daemon"));
     keys.write_all(b"hello\n").unwrap();
@@ -317,6 +322,46 @@ fn with_a_terminal_the_command_reads_it_and_gets_each_sigint_once() {
     assert_eq!(got(3), "int\nusr1\nint\n");
     kill_process(holder, Signal::TERM).unwrap();
     assert_eq!(code_in_time(&cluster, &mut terminal), Some(9));
-    assert!(runs(daemon), "only the command itself counts");
-    kill_process(daemon, Signal::KILL).unwrap();
+    assert!(!runs(daemon), "the signals reach all processes");
+}
+
+#[test]
+#[ignore = "needs script, of util-linux"]
+fn with_a_terminal_nothing_outlives_a_lost_lock_or_a_killed_job() {
+    let cluster = Cluster::start();
+    // The end of the terminal must not be what stops the processes.
+    let job = format!("trap '' HUP; sh -c 'echo $$ > child; exec sleep 600' & {ESCAPES}");
+    fs::write(cluster.data_dir().join("job"), job.replace(" 50", " 600")).unwrap();
+    for name in ["revoked", "killed"] {
+        let mut terminal = lock_in_terminal(&cluster, &format!("{name} --ttl 600 -- sh job"));
+        let holder = process_in(&cluster, "holder");
+        let files = ESCAPED.into_iter().chain(["child"]);
+        let started: Vec<Pid> = files.map(|file| process_in(&cluster, file)).collect();
+        if name == "killed" {
+            kill_process_group(holder, Signal::KILL).unwrap();
+        } else {
+            let lease = format!("/leases/{}", queue(&cluster, name)[0]["lease"]);
+            cluster.client(1).call(Method::DELETE, &lease, &[], "").unwrap();
+        }
+        cluster.poll(&format!("all processes of the {name} job have ended"), || {
+            (!started.iter().copied().any(runs)).then_some(())
+        });
+        assert_ne!(code_in_time(&cluster, &mut terminal), Some(0));
+    }
+}
+
+#[test]
+#[ignore = "needs script, of util-linux"]
+fn with_a_terminal_a_background_process_holds_the_lock_until_ctrl_c() {
+    let cluster = Cluster::start();
+    let dir = cluster.data_dir();
+    fs::write(dir.join("job"), "sh -c 'echo $$ > child; exec sleep 600' & exit 7").unwrap();
+    let mut terminal = lock_in_terminal(&cluster, "a -- sh job");
+    let child = process_in(&cluster, "child");
+    cluster.poll("the user is told of the process", || {
+        fs::read_to_string(dir.join("screen")).ok().filter(|text| text.contains("Ctrl-C"))
+    });
+    assert_eq!(code(&mut lock(&cluster, &["a", "--wait", "0", "--", "true"])), Some(3));
+    terminal.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
+    assert_eq!((code_in_time(&cluster, &mut terminal), runs(child)), (Some(7), false));
 }

@@ -48,6 +48,9 @@ pub struct LockChildArgs {
     /// Keep running as the command's guard process, and read instructions from this pipe.
     #[arg(long, value_name = "PIPE")]
     pub orders: Option<PathBuf>,
+    /// Start the guard as a child, and kill the command if the guard is killed.
+    #[arg(long, requires = "orders")]
+    pub backstop: bool,
     /// The command, with its arguments.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,

@@ -5,14 +5,13 @@ use std::ffi::OsString;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitStatus, kill_process};
+use rustix::process::Signal;
 use tokio::net::unix::pipe;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::guard::{
-    EMPTY_PROC_SCANS_BEFORE_EXIT, EXIT_POLL_INTERVAL, GuardMessage, spawn_under_subcommand,
-};
-use super::processes::{Descendants, exit_code_of};
+use super::guard::{GuardMessage, has_terminal};
+use super::guard_process::GuardProcess;
+use super::processes::Descendants;
 use super::uptime;
 use crate::output::exit::Failure;
 
@@ -24,11 +23,7 @@ const GUARD_KILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// to the guard, which then kills the command.
 #[derive(Debug)]
 pub(super) struct GuardedCommand {
-    /// Finds and signals the guard process, the command, and all processes that they have started.
-    descendants: Descendants,
-    guard_pid: Pid,
-    /// The exit status of the guard process, once it has been reaped.
-    guard_status: Option<WaitStatus>,
+    guard: GuardProcess,
     /// The pipe through which messages are sent to the guard process.
     guard_pipe: pipe::Sender,
     /// The read end of `guard_pipe`. The guard process opens it by its path in `/proc`. If the
@@ -49,16 +44,11 @@ impl GuardedCommand {
             pipe::pipe().map_err(|error| Failure::io("start the command", &error))?;
         send_to_guard(&sender, GuardMessage::KillAt(kill_at));
         let path = format!("{}/fd/{}", descendants.own_proc_directory(), reader.as_raw_fd());
-        let guard = spawn_under_subcommand(command, |guard| {
-            guard.args(["--orders", &path]).envs(variables);
+        let guard = GuardProcess::spawn(descendants, command, |guard| {
+            guard.args(["--orders", &path]).args(has_terminal().then_some("--backstop"));
+            guard.envs(variables);
         })?;
-        Ok(Self {
-            descendants,
-            guard_pid: guard,
-            guard_status: None,
-            guard_pipe: sender,
-            _guard_pipe_reader: reader,
-        })
+        Ok(Self { guard, guard_pipe: sender, _guard_pipe_reader: reader })
     }
 
     /// Waits until the command and the processes that it has started have exited. Returns the
@@ -66,25 +56,7 @@ impl GuardedCommand {
     ///
     /// This is cancel-safe: a later call continues the wait.
     pub(super) async fn wait_for_exit(&mut self) -> u8 {
-        let status = loop {
-            self.reap_children();
-            match self.guard_status {
-                Some(status) => break status,
-                None => self.descendants.wait_for_sigchld().await,
-            }
-        };
-        // If the guard process was killed by a signal, the command's processes may still run, and
-        // only this process can stop them.
-        let mut empty_scans = 0;
-        while status.signaled()
-            && self.reap_children()
-            && empty_scans < EMPTY_PROC_SCANS_BEFORE_EXIT
-        {
-            let has_found = self.descendants.signal_all(Signal::KILL, None);
-            empty_scans = if has_found { 0 } else { empty_scans + 1 };
-            sleep(EXIT_POLL_INTERVAL).await;
-        }
-        exit_code_of(status)
+        self.guard.wait_for_exit().await
     }
 
     /// Forwards `signal` to the command.
@@ -104,22 +76,10 @@ impl GuardedCommand {
         self.set_kill_deadline(uptime() + grace);
         async move {
             if timeout(grace + GUARD_KILL_TIMEOUT, self.wait_for_exit()).await.is_err() {
-                if self.guard_status.is_none() {
-                    kill_process(self.guard_pid, Signal::KILL).ok();
-                }
+                self.guard.kill();
                 self.wait_for_exit().await;
             }
         }
-    }
-
-    /// Reaps the guard process and any orphaned processes that have exited. As PID 1 of a
-    /// container, this process inherits every orphan. Returns whether a child remains.
-    fn reap_children(&mut self) -> bool {
-        self.descendants.reap(|id, status| {
-            if id == self.guard_pid {
-                self.guard_status = self.guard_status.or(Some(status));
-            }
-        })
     }
 }
 

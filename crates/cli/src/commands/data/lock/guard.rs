@@ -12,17 +12,19 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use std::{fmt, io};
+use std::{fmt, io, thread};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
+use super::backstop::run_backstop;
 use super::processes::{Descendants, Process, exit_code_of, may_signal};
 use super::signals::{FORWARDED_SIGNALS, Signals};
 use super::{exit_code_to_result, uptime};
 use crate::args::LockChildArgs;
+use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::process::{block_on, current_binary_path, die_with_parent};
 
@@ -48,6 +50,10 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// to see whether it gets that signal directly too. If so, the signal went to the whole process
 /// group.
 const OWN_KEYBOARD_SIGNAL_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// If processes outlive the command by this long in a terminal, the user is told that they keep
+/// the lock held.
+const SURVIVORS_REPORTED_AFTER: Duration = Duration::from_secs(1);
 
 /// The signals with which a terminal suspends a job. The guard catches them, because it must keep
 /// running.
@@ -75,11 +81,12 @@ struct Guard {
     /// The process id of the command, which is the guard's child.
     command_pid: Pid,
     /// Whether there is a controlling terminal. If so, the command stays in our process group, so
-    /// that it can read from the terminal, and its descendants are neither signalled nor waited
-    /// for.
+    /// that it can read from the terminal.
     has_terminal: bool,
-    /// The exit code of the command, once it has ended.
-    command_exit_code: Option<u8>,
+    /// How and when the command has exited, once it has.
+    command_exit: Option<CommandExit>,
+    /// Whether the user has been told that processes outlive the command.
+    has_reported_survivors: bool,
     /// A descendant that has outlived the command. While it runs, the lock stays held and `/proc`
     /// need not be scanned again.
     surviving_descendant: Option<(Pid, Process)>,
@@ -87,10 +94,21 @@ struct Guard {
     empty_proc_scans: u8,
 }
 
-/// Runs the hidden subcommand `paxosd under`. With `--orders`, this process becomes the guard.
-/// Without it, this process is the guard's child, and replaces itself with the command.
+/// The end of the command itself. Processes that it has started may still run.
+#[derive(Debug, Clone, Copy)]
+struct CommandExit {
+    code: u8,
+    /// The machine's uptime when the command was reaped.
+    at: Duration,
+}
+
+/// Runs the hidden subcommand `paxosd under`. With `--orders`, this process becomes the guard, or
+/// its backstop. Without it, this process is the guard's child, and becomes the command.
 pub(crate) fn run_guard_or_exec_command(args: &LockChildArgs) -> Result<(), Failure> {
     if let Some(pipe_path) = &args.orders {
+        if args.backstop {
+            return block_on(run_backstop(pipe_path, &args.command));
+        }
         return block_on(run_guard(pipe_path, &args.command));
     }
     // Have the kernel kill the command if the guard is killed together with `paxosd lock`.
@@ -123,15 +141,20 @@ pub(super) fn spawn_under_subcommand(
 }
 
 /// Returns whether this process has a controlling terminal.
-fn has_terminal() -> bool {
+pub(super) fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
+}
+
+/// Gives this process the name of the guard.
+pub(super) fn rename_process() {
+    // A failure is harmless: the guard also works under its original name.
+    std::fs::write("/proc/self/comm", GUARD_PROCESS_NAME).ok();
 }
 
 /// Runs the guard: starts `command`, and follows the messages from the pipe at `pipe_path` until
 /// all processes have exited.
 async fn run_guard(pipe_path: &Path, command: &[OsString]) -> Result<(), Failure> {
-    // A failure is harmless: the guard also works under its original name.
-    std::fs::write("/proc/self/comm", GUARD_PROCESS_NAME).ok();
+    rename_process();
     let mut keyboard = Signals::listen(&KEYBOARD_SIGNALS)?;
     // Catch and ignore these signals. `paxosd lock` receives them too, and decides what to forward.
     let _others = (Signals::listen(&FORWARDED_SIGNALS)?, Signals::listen(&JOB_CONTROL_SIGNALS)?);
@@ -155,6 +178,7 @@ async fn run_guard(pipe_path: &Path, command: &[OsString]) -> Result<(), Failure
         if let Some(code) = guard.reap_and_poll_exit_code() {
             return exit_code_to_result(code);
         }
+        guard.report_survivors();
         let pause = if is_past_deadline || guard.empty_proc_scans > 0 {
             EXIT_POLL_INTERVAL
         } else {
@@ -186,7 +210,8 @@ impl Guard {
             descendants: Descendants::become_subreaper()?,
             command_pid: spawn_under_subcommand(command, |_| {})?,
             has_terminal: has_terminal(),
-            command_exit_code: None,
+            command_exit: None,
+            has_reported_survivors: false,
             surviving_descendant: None,
             empty_proc_scans: 0,
         })
@@ -195,27 +220,43 @@ impl Guard {
     /// Forwards a `signal` that `paxosd lock` has received. `keyboard` yields the signals that the
     /// guard has received itself.
     async fn forward_signal(&self, signal: Signal, keyboard: &mut Signals) {
-        // If the guard process has received the signal too, then the signal went to the whole
-        // process group, as with Ctrl-C. The command already has it, so do not send it again: many
-        // programs skip their cleanup on a second signal.
-        if self.has_terminal && KEYBOARD_SIGNALS.contains(&signal) {
-            let same = async { while keyboard.next().await != signal {} };
-            let is_for_group = timeout(OWN_KEYBOARD_SIGNAL_TIMEOUT, same).await.is_ok();
-            if is_for_group && self.descendants.is_in_own_process_group(self.command_pid) {
-                return;
-            }
+        if !self.has_terminal || !KEYBOARD_SIGNALS.contains(&signal) {
+            return self.signal_command_processes(signal);
         }
-        self.signal_command_processes(signal);
+        let same = async { while keyboard.next().await != signal {} };
+        let is_for_group = timeout(OWN_KEYBOARD_SIGNAL_TIMEOUT, same).await.is_ok();
+        if self.has_reported_survivors {
+            // A shell makes its background processes ignore the signals of the keyboard.
+            self.signal_command_processes(Signal::TERM);
+        } else if is_for_group {
+            // The guard has received the signal too, so it went to the whole process group, as with
+            // Ctrl-C. Do not send it there again: many programs skip their cleanup on a second one.
+            self.descendants.signal_outside_own_group(signal);
+        } else {
+            self.signal_command_processes(signal);
+        }
     }
 
-    /// Sends `signal` to the command and all its descendants. With a terminal, signals only the
-    /// command.
+    /// Sends `signal` to the command and all its descendants.
     fn signal_command_processes(&self, signal: Signal) {
-        if !self.has_terminal {
-            self.descendants.signal_all(signal, Some(self.command_pid));
-        } else if self.command_exit_code.is_none() {
-            // This fails only without permission to signal the command.
-            kill_process(self.command_pid, signal).ok();
+        self.descendants.signal_all(signal, Some(self.command_pid));
+    }
+
+    /// In a terminal, explains once why `paxosd lock` goes on although the command has exited.
+    fn report_survivors(&mut self) {
+        if self.has_terminal
+            && !self.has_reported_survivors
+            && let Some((id, _)) = &self.surviving_descendant
+            && self.command_exit.is_some_and(|exit| uptime() >= exit.at + SURVIVORS_REPORTED_AFTER)
+        {
+            self.has_reported_survivors = true;
+            let message = format!(
+                "the command has exited, but its process {} still runs under the lock\n  hint: \
+                 Ctrl-C stops it",
+                id.as_raw_pid()
+            );
+            // Printing blocks after Ctrl-S, and the guard must never block.
+            thread::Builder::new().spawn(move || output::print_to_stderr(&message)).ok();
         }
     }
 
@@ -225,11 +266,12 @@ impl Guard {
         let has_children = self.descendants.reap(|id, status| {
             self.empty_proc_scans = 0;
             if id == self.command_pid {
-                self.command_exit_code = self.command_exit_code.or(Some(exit_code_of(status)));
+                self.command_exit
+                    .get_or_insert(CommandExit { code: exit_code_of(status), at: uptime() });
             }
         });
-        let code = self.command_exit_code?;
-        if self.has_terminal || !has_children {
+        let code = self.command_exit?.code;
+        if !has_children {
             return Some(code);
         }
         // Forget the remembered descendant if it has exited, or has changed its parent or process

@@ -4,12 +4,15 @@
 //! lock, even if `paxosd lock` is killed, so it runs as the child of a separate guard process.
 //!
 //! - `command`: the handle through which `paxosd lock` controls the guard.
-//! - `guard`: the guard process.
+//! - `guard`: the guard process. `guard_process`: that process as its parent sees it.
+//! - `backstop`: the guard's parent in a terminal.
 //! - `processes`: finds and signals the descendants of a process.
-//! - `signals`: catches signals, in both processes.
+//! - `signals`: catches signals, in all of these processes.
 
+mod backstop;
 mod command;
 mod guard;
+mod guard_process;
 mod processes;
 mod signals;
 

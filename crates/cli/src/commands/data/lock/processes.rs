@@ -110,12 +110,14 @@ impl Descendants {
         !all.is_empty()
     }
 
-    /// Whether the process `id` is in the same process group as this one.
-    pub(super) fn is_in_own_process_group(&self, id: Pid) -> bool {
-        let group = self.own_process.group_ids_by_namespace.first();
-        self.list()
-            .iter()
-            .any(|(pid, process)| *pid == id && process.group_ids_by_namespace.first() == group)
+    /// Sends `signal` to each descendant that is not in the process group of this process.
+    pub(super) fn signal_outside_own_group(&self, signal: Signal) {
+        let own_group = self.own_process.group_ids_by_namespace.first();
+        for (id, process) in self.list() {
+            if process.group_ids_by_namespace.first() != own_group {
+                kill_process(id, signal).ok();
+            }
+        }
     }
 
     /// Returns all running descendants, parents first, each with its id in our namespace.
