@@ -13,7 +13,7 @@ use super::{GatewayArgs, MomentArgs, UrlArgs};
 /// The options of `paxosd keys import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The file to import. `-` reads lines of JSON from standard input.
+    /// The file to import. `-` reads JSON from standard input.
     pub file: PathBuf,
     /// Replace existing keys that have another value or lease. By default they are left unchanged.
     #[arg(long)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use paxosd_client::internal::KeyFields;
 use paxosd_client::{Client, Entry, Error, LeaseStatus};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::connect::client::hints::read_failure;
 use crate::output;
@@ -12,34 +12,31 @@ use crate::output::exit::Failure;
 
 /// One line of an export: a key with the fields of `GET /keys`, and `ttl`. The import does not
 /// restore the revisions and the version.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ExportedKey {
+#[derive(Debug, Serialize)]
+struct ExportedKey {
     /// The key, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key: Option<String>,
+    key: Option<String>,
     /// The key in Base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key_base64: Option<String>,
+    key_base64: Option<String>,
     /// The value, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) value: Option<String>,
+    value: Option<String>,
     /// The value in Base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) value_base64: Option<String>,
+    value_base64: Option<String>,
     /// The revision of the key's last change.
-    revision: Option<u64>,
-    pub(super) created_revision: Option<i64>,
+    revision: u64,
+    created_revision: u64,
     /// The key's version in etcd's sense: how often it was written since its creation.
-    version: Option<u64>,
+    version: u64,
     /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) lease: Option<i64>,
+    lease: Option<i64>,
     /// The TTL of the lease, in seconds. Absent if the lease no longer exists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ttl: Option<i64>,
-    /// The fields that this version does not know. The import rejects a line that has any.
-    #[serde(flatten, skip_serializing)]
-    pub(super) unknown: BTreeMap<String, serde_json::Value>,
+    ttl: Option<i64>,
 }
 
 impl ExportedKey {
@@ -50,12 +47,11 @@ impl ExportedKey {
             key_base64: fields.key_base64,
             value: fields.value.map(String::from),
             value_base64: fields.value_base64,
-            revision: Some(entry.revision),
-            created_revision: Some(entry.created_revision.cast_signed()),
-            version: Some(entry.version),
+            revision: entry.revision,
+            created_revision: entry.created_revision,
+            version: entry.version,
             lease: entry.lease,
             ttl,
-            unknown: BTreeMap::new(),
         }
     }
 }

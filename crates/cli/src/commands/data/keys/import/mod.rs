@@ -1,12 +1,12 @@
 //! `paxosd keys import`: writes keys from a snapshot of etcd, from a backup (module `backup`), or
-//! from JSON lines (module `lines`).
+//! from JSON (module `json`).
 //!
 //! For a snapshot, the cluster's revision is first raised above the snapshot's. The keys are then
 //! written in batches, with one transaction for each batch (module `step`). A key is created only
 //! if it does not exist, so the command can be repeated after an error.
 
 mod backup;
-mod lines;
+mod json;
 mod step;
 mod summary;
 
@@ -30,7 +30,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use self::lines::KeyLineReader;
+use self::json::{JsonKeys, ParsedKey, Source};
 use self::step::{ImportStep, same_lease_condition, single_key_request_bytes};
 use self::summary::{Summary, truncated_key_name};
 use crate::args::{Format, ImportArgs};
@@ -80,12 +80,12 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
     if is_backup_file(&args.file) {
         return backup::import_backup(args, env).await;
     }
-    let Some(mut lines) = KeyLineReader::open_if_json_lines(&args.file)? else {
+    let Some(mut keys) = JsonKeys::open(&args.file)? else {
         return import_snapshot(args, env).await;
     };
     let mut import = Import::new(args, env).await?;
-    while let Some((key, ttl)) =
-        lines.next().map_err(|failure| import.add_progress_to_failure(failure))?
+    while let Some(ParsedKey { key, ttl, source }) =
+        keys.next().await.map_err(|failure| import.add_progress_to_failure(failure))?
     {
         if let Some(ttl) = ttl {
             import.lease_ttls.insert(key.lease, ttl);
@@ -99,8 +99,10 @@ pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> 
             .map_err(|failure| import.add_progress_to_failure(failure))?
         {
             import.import_or_defer_key(key).await?;
-        } else {
+        } else if source == Source::Export {
             import.summary.expired += 1;
+        } else {
+            import.summary.unknown_lease += 1;
         }
     }
     import.finish().await
@@ -137,7 +139,7 @@ fn open_etcd_snapshot(path: &Path) -> Result<Saved<File>, Failure> {
         let message = format!("{} cannot be imported: it is {what}", path.display());
         return Err(Failure::new(Exit::Error, message).hint(
             "name a file of `etcdctl snapshot save`, or member/snap/db in the directory of an etcd \
-             that does not run; `-` reads the lines of `paxosd keys export` from a pipe",
+             that does not run; `-` reads JSON from a pipe",
         ));
     }
     let saved = Saved::open(File::open(path).map_err(failed)?);
@@ -474,6 +476,19 @@ impl<'a> Import<'a> {
             let prefix = output::printable(prefix);
             output::print_to_stderr(&format!("warning: no key of the file begins with `{prefix}`"));
         }
+        self.check_no_key_was_too_large()?;
+        if self.summary.unknown_lease == 0 {
+            return Ok(());
+        }
+        let keys = count_with_noun(self.summary.unknown_lease, "key");
+        let message = format!("{keys} left out, because the file has no TTL for the lease");
+        Err(Failure::new(Exit::Refused, message).hint(
+            "`paxosd keys export` and `etcdctl snapshot save` also save leases; to import a key \
+             that never expires, remove its field `lease`",
+        ))
+    }
+
+    fn check_no_key_was_too_large(&self) -> Result<(), Failure> {
         let Some((keys, hint)) = self.summary.oversized_keys_message_and_hint() else {
             return Ok(());
         };

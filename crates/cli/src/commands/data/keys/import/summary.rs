@@ -33,6 +33,9 @@ pub(super) struct Summary {
     pub(super) kept: u64,
     /// The number of keys that were not written, because their lease has expired.
     pub(super) expired: u64,
+    /// The number of keys that were not written, because the file names their lease without its
+    /// TTL, and the cluster does not have that lease.
+    pub(super) unknown_lease: u64,
     /// Keys that are too large for the cluster.
     pub(super) left_out: Vec<OversizedKey>,
     /// The ids of the imported leases, including those without keys.
