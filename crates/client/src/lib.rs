@@ -85,7 +85,7 @@ pub use self::wire::txn::{OpResult, TxnResult};
 pub mod internal {
     pub use crate::clock::uptime;
     pub use crate::failover::{Call, Effect, HedgedAttempts, RawResponse};
-    pub use crate::overview::{Item, Overview};
+    pub use crate::overview::{Item, Overview, OverviewPage};
     pub use crate::wire::keys::KeyFields;
     pub use crate::wire::problem::Problem;
     pub use crate::wire::store::{LockStatus, Name, Raised, Share, Usage};

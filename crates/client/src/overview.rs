@@ -1,13 +1,13 @@
 //! Administration of the store: its leases, locks, sizes and revision.
 
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::failover::{Call, Effect};
 use crate::wire::store::{LockStatus, Raised, Usage};
 use crate::wire::{AFTER_PARAMETER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
-use crate::{Client, ErrorKind, LeaseStatus, Response, Result};
+use crate::{Client, Error, ErrorKind, LeaseStatus, Response, Result};
 
 /// The maximum number of leases in one request to revoke unused leases.
 const PRUNE_LEASES_MAX: usize = 1000;
@@ -17,7 +17,8 @@ impl Client {
     /// Prepares to read at most `limit` leases, locks or sizes for the keys with `prefix`.
     #[must_use]
     pub fn overview(&self, prefix: &str, limit: u64) -> Overview {
-        Overview { client: self.clone(), prefix: url_encode(prefix.as_bytes()), limit }
+        let prefix = url_encode(prefix.as_bytes());
+        Overview { client: self.clone(), prefix, limit, after: None }
     }
 
     /// Revokes those of `leases` that still have no keys, and returns how many were revoked.
@@ -60,14 +61,15 @@ impl Client {
 /// An item that an [`Overview`] lists page by page: a lease or a lock.
 #[doc(hidden)]
 pub trait Item: DeserializeOwned {
-    const PATH: &str;
+    /// The last segment of the route below `/store`, and the field of a page with the items.
+    const PLURAL: &str;
 
     /// Returns the `after` parameter that requests the page following this item.
     fn cursor(&self) -> String;
 }
 
 impl Item for LeaseStatus {
-    const PATH: &str = "/store/leases";
+    const PLURAL: &str = "leases";
 
     fn cursor(&self) -> String {
         self.id.to_string()
@@ -75,7 +77,7 @@ impl Item for LeaseStatus {
 }
 
 impl Item for LockStatus {
-    const PATH: &str = "/store/locks";
+    const PLURAL: &str = "locks";
 
     fn cursor(&self) -> String {
         url_encode(&self.name.0)
@@ -83,11 +85,12 @@ impl Item for LockStatus {
 }
 
 /// One response with leases or locks.
-#[derive(Deserialize)]
-struct Page<T> {
+#[doc(hidden)]
+#[derive(Debug, Deserialize)]
+pub struct OverviewPage<T> {
     #[serde(rename = "leases", alias = "locks")]
-    items: Vec<T>,
-    has_more: bool,
+    pub items: Vec<T>,
+    pub has_more: bool,
 }
 
 /// Reads the leases, locks or sizes under one key prefix, up to a limit.
@@ -96,48 +99,48 @@ pub struct Overview {
     client: Client,
     /// The key prefix, already URL-encoded.
     prefix: String,
-    /// The maximum number of items to read in total.
+    /// How many more items to read at most. It is 0 after the last page.
     limit: u64,
+    /// The cursor of the last item that was read.
+    after: Option<String>,
 }
 
 impl Overview {
     /// Reads the sizes of the largest folders and keys.
     pub async fn usage(&self) -> Result<Response<Usage>> {
-        self.client.call(self.page_request("/store/usage", self.limit)).await
+        self.client.call(self.page_request("usage")).await
     }
 
-    /// Reads the first page without decoding it, for callers that only need its JSON.
-    pub async fn first_page<T: Item>(&self) -> Result<Response<IgnoredAny>> {
-        self.client.call(self.page_request(T::PATH, self.limit)).await
-    }
-
-    /// Passes up to `limit` items to `visit`, and returns whether the store has more. This can take
-    /// several requests, because long keys make a page shorter.
-    pub async fn for_each<T: Item>(&self, mut visit: impl FnMut(T)) -> Result<bool> {
-        let mut left = self.limit;
-        let mut after = None;
-        loop {
-            let call = self.page_request(T::PATH, left).with_query_parameter("after", after);
-            let Page { items, has_more } = self.client.call::<Page<T>>(call).await?.into_inner();
-            // Stop paging if the cursor is too long for a URL. Also stop if it is empty, because
-            // that would request the first page again.
-            after = items
-                .last()
-                .map(T::cursor)
-                .filter(|cursor| (1..=AFTER_PARAMETER_BYTES_MAX).contains(&cursor.len()));
-            for item in items {
-                visit(item);
-                left = left.saturating_sub(1);
-            }
-            if !has_more || left == 0 || after.is_none() {
-                return Ok(has_more);
-            }
+    /// Returns the next page, or `None` at the end or at the limit. The first page may be empty.
+    pub async fn next_page<T: Item>(&mut self) -> Result<Option<Response<OverviewPage<T>>>> {
+        if self.limit == 0 {
+            return Ok(None);
         }
+        // An empty cursor would request the first page again.
+        let fits_url = |cursor: &String| (1..=AFTER_PARAMETER_BYTES_MAX).contains(&cursor.len());
+        if !self.after.as_ref().is_none_or(fits_url) {
+            let why = "the list cannot continue after a name of this length; name a longer prefix";
+            return Err(Error::new(ErrorKind::Refused, why));
+        }
+        let call = self.page_request(T::PLURAL).with_query_parameter("after", self.after.clone());
+        let page = self.client.call::<OverviewPage<T>>(call).await?;
+        self.after = page.items.last().filter(|_| page.has_more).map(T::cursor);
+        let count = u64::try_from(page.items.len()).unwrap_or(u64::MAX);
+        self.limit = if self.after.is_some() { self.limit.saturating_sub(count) } else { 0 };
+        Ok(Some(page))
     }
 
-    fn page_request(&self, path: &str, limit: u64) -> Call {
-        let limit = limit.min(PAGE_ITEMS_MAX);
-        self.client
-            .get_request_with_consistency(format!("{path}?limit={limit}&prefix={}", self.prefix))
+    /// Passes all items up to the limit to `visit`.
+    pub async fn for_each<T: Item>(mut self, mut visit: impl FnMut(T)) -> Result<()> {
+        while let Some(page) = self.next_page().await? {
+            page.into_inner().items.into_iter().for_each(&mut visit);
+        }
+        Ok(())
+    }
+
+    fn page_request(&self, report: &str) -> Call {
+        let limit = self.limit.min(PAGE_ITEMS_MAX);
+        let path = format!("/store/{report}?limit={limit}&prefix={}", self.prefix);
+        self.client.get_request_with_consistency(path)
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::failover::{Call, Effect};
 use crate::wire::range::{KeyValue, RangeRequest, RangeResponse};
 use crate::wire::{AFTER_PARAMETER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
-use crate::{Client, ErrorKind, KeysPage, Response, Result};
+use crate::{Client, ErrorKind, KeysPage, Result};
 
 /// The maximum number of keys in a page that is read through etcd's API. It is small, because that
 /// API does not limit the bytes of a page.
@@ -93,12 +93,6 @@ impl Keys {
             all.has_more = page.has_more;
         }
         Ok(all)
-    }
-
-    /// Reads only the first page, with a single request for as many keys as `limit` allows.
-    #[doc(hidden)]
-    pub async fn first_page(&self) -> Result<Response<KeysPage>> {
-        self.client.call(self.page_request(b"", self.remaining_key_limit)).await
     }
 
     async fn read_page_after(&self, after: &[u8]) -> Result<KeysPage> {

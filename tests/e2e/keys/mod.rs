@@ -3,8 +3,10 @@
 mod authors;
 pub(crate) mod basics;
 pub(crate) mod commands;
+mod imports;
 mod large_deletions;
 mod leases;
+mod listings;
 mod locks;
 mod quota;
 mod revisions;

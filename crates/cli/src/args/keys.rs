@@ -79,9 +79,9 @@ pub enum KeysCommand {
         /// Only keys that begin with PREFIX.
         #[arg(default_value = "")]
         prefix: String,
-        /// How many keys to print at most.
-        #[arg(long, value_name = "N", default_value_t = 1000)]
-        limit: u64,
+        /// How many keys to print at most. Default: all.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        limit: Option<u64>,
         /// Print a tab and the value after each key.
         #[arg(long)]
         values: bool,
@@ -142,7 +142,10 @@ pub enum KeysCommand {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
-    /// Import the keys of a backup, an export, or a file of `etcdctl snapshot save`.
+    /// Import the keys of a backup, an export, or a file of etcd or Consul.
+    ///
+    /// It reads what `paxosd keys export`, `GET /keys`, `etcdctl get -w json` and
+    /// `consul kv export` print, and the files of `paxosd backup` and `etcdctl snapshot save`.
     Import(ImportArgs),
     /// Print keys and values as lines of JSON, for `paxosd keys import`.
     ///
@@ -167,7 +170,7 @@ pub enum KeysCommand {
     /// Print how many keys and bytes each folder below a prefix has, the largest first.
     ///
     /// A folder ends at the next slash. The bytes are those that count towards the quota,
-    /// without the history.
+    /// without the history. At most 10,000 folders are listed; the others count in the total.
     #[command(after_help = example!("paxosd keys usage" "paxosd keys usage /registry/ --limit 10"))]
     Usage(OverviewArgs),
     /// Print the versions of a key, the newest first.
@@ -253,14 +256,9 @@ pub struct OverviewArgs {
     /// Only entries with keys that begin with PREFIX.
     #[arg(default_value = "")]
     pub prefix: String,
-    /// How many entries to print at most.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1000,
-        value_parser = clap::value_parser!(u64).range(1..=10_000)
-    )]
-    pub limit: u64,
+    /// How many entries to print at most. Default: all.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: Option<u64>,
     /// Read the local state of one learner; new changes may be missing.
     #[arg(long)]
     pub stale: bool,
@@ -284,10 +282,9 @@ pub struct HistoryArgs {
     /// The key. It may have been deleted.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub key: String,
-    /// How many versions to print at most.
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    pub limit: u64,
+    /// How many versions to print at most. Default: all.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: Option<u64>,
     /// Only versions that are older than this revision.
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub before: Option<u64>,

@@ -45,7 +45,7 @@ pub(crate) async fn connect_for_overview(
     env: &Env,
 ) -> Result<Overview, Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
-    Ok(client.overview(&args.prefix, args.limit))
+    Ok(client.overview(&args.prefix, args.limit.unwrap_or(u64::MAX)))
 }
 
 /// The nodes to which a subcommand sends its requests.

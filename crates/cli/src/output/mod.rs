@@ -6,10 +6,12 @@
 //! - `table`: tables that fit the width of the terminal.
 //! - `text`: formats counts, keys and paths for messages. `moment`: parses and formats times.
 //! - `changes`: reports the outcome of a write. `pages`: helpers for streamed results.
+//! - `listing`: prints a listing that arrives in pages.
 //! - `progress`: shows that a long step is still running.
 
 pub(crate) mod changes;
 pub(crate) mod exit;
+pub(crate) mod listing;
 pub(crate) mod moment;
 pub(crate) mod pages;
 pub(crate) mod progress;

@@ -10,6 +10,7 @@
 //! Inspecting and changing a cluster:
 //! - `survey`: collects and formats the state of all nodes.
 //! - `top`: fetches the report on who uses the store.
+//! - `overview`: prints the leases or the locks.
 //! - `member_calls`: adds and removes machines.
 //! - `init_dir`: keeps the directory of `paxosd init` up to date.
 //!
@@ -30,6 +31,7 @@ pub(crate) mod files;
 pub(crate) mod init_dir;
 pub(crate) mod join;
 pub(crate) mod member_calls;
+pub(crate) mod overview;
 pub(crate) mod restore;
 pub(crate) mod start;
 pub(crate) mod survey;

@@ -7,11 +7,12 @@ use paxosd_config::Env;
 use serde_json::json;
 
 use crate::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
-use crate::connect::client::hints::{TIMEOUT_OPTION, read_failure};
-use crate::connect::{connect, connect_for_overview};
+use crate::connect::client::hints::TIMEOUT_OPTION;
+use crate::connect::connect;
 use crate::output::changes::{format_written_revision, write_error_mapper};
 use crate::output::exit::Failure;
-use crate::output::{self, Cell, EMPTY_CELL, Table, escape_for_display};
+use crate::output::{self, Cell, EMPTY_CELL, escape_for_display};
+use crate::services::overview::print_overview;
 
 /// Runs a subcommand of `paxosd leases`.
 pub(crate) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
@@ -75,30 +76,19 @@ async fn show_lease(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
 }
 
 async fn list_leases(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
-    let overview = connect_for_overview(args, env).await?;
-    if args.gateways.output == Format::Json {
-        return output::print_json_response(
-            overview.first_page::<LeaseStatus>().await.map_err(read_failure),
-        );
-    }
-    let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
-    let add_row = |LeaseStatus { id, ttl, left, key_count, keys, .. }| {
-        table.add_row([
-            id.to_string().into(),
-            format!("{left}s").into(),
-            format!("{ttl}s").into(),
-            Cell::number(Some(key_count)),
-            keys.first()
-                .map_or_else(|| EMPTY_CELL.to_owned(), |entry| escape_for_display(&entry.key))
-                .into(),
-        ]);
-    };
-    let has_more = overview.for_each(add_row).await.map_err(read_failure)?;
-    output::print_line(&table.render(output::should_use_colour(env), output::terminal_width()))?;
-    if has_more {
-        output::print_to_stderr("there are more leases; name a prefix, or see --limit");
-    }
-    Ok(())
+    let columns = [("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)];
+    print_overview(args, env, columns, lease_row).await
+}
+
+fn lease_row(LeaseStatus { id, ttl, left, key_count, keys, .. }: &LeaseStatus) -> [Cell; 5] {
+    let first_key = keys.first().map(|entry| escape_for_display(&entry.key));
+    [
+        id.to_string().into(),
+        format!("{left}s").into(),
+        format!("{ttl}s").into(),
+        Cell::number(Some(*key_count)),
+        first_key.unwrap_or_else(|| EMPTY_CELL.to_owned()).into(),
+    ]
 }
 
 /// Revokes the leases without keys that have not been renewed for `idle_min_s` seconds. The default

@@ -9,6 +9,7 @@ use crate::args::{Format, HistoryArgs};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::output::exit::{Exit, Failure};
+use crate::output::listing::{Page, print_listing};
 use crate::output::{self, escape_for_display};
 
 /// Stands for a time or a caller that the cluster has not recorded, or does not show to this user.
@@ -19,39 +20,46 @@ pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
     // Scripts split the lines into three fields, so the additional ones must be requested.
     let is_long = args.long || io::stdout().is_terminal();
-    let mut before = args.before;
-    let mut remaining = args.limit;
-    loop {
-        let page = client
-            .history(&args.key, before, remaining)
-            .await
-            .map_err(read_failure)
-            .map_err(with_upgrade_hint);
-        if args.gateways.output == Format::Json {
-            return output::print_json_response(page);
+    let format = args.gateways.output;
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
+    // The oldest version that has been printed.
+    let mut oldest: Option<Entry> = None;
+    let mut is_at_end = false;
+    let next_page = async || {
+        if is_at_end || remaining == 0 {
+            return Ok(None);
         }
-        let page = page?.into_inner();
+        let before = oldest.as_ref().map(|entry| entry.revision).or(args.before);
+        let page = client.history(&args.key, before, remaining).await;
+        let page = page.map_err(read_failure).map_err(with_upgrade_hint)?;
+        let count = page.versions.len().try_into().unwrap_or(u64::MAX);
+        remaining = remaining.saturating_sub(count);
+        is_at_end = !page.has_more || count == 0;
+        if let Some(version) = page.versions.last() {
+            oldest = Some(version.entry.clone());
+        }
         let lines = page.versions.iter().map(|version| format_version_line(version, is_long));
-        output::print_bytes(lines.collect::<String>().as_bytes())?;
-        let Some(oldest) = page.versions.last() else {
-            let why =
-                format!("the history has no {}version of this key", older_word_if_paging(before));
-            return Err(Failure::new(Exit::Refused, why));
+        let content = match format {
+            Format::Json => page.json().to_vec(),
+            Format::Text => lines.collect::<String>().into_bytes(),
         };
-        let revision = oldest.entry.revision;
-        remaining = remaining.saturating_sub(page.versions.len().try_into().unwrap_or(u64::MAX));
-        if !page.has_more {
-            if oldest.entry.version > 1 {
-                output::print_to_stderr("older versions are compacted");
-            }
-            return Ok(());
-        }
-        if remaining == 0 {
-            output::print_to_stderr(&format!("there are more; continue with --before {revision}"));
-            return Ok(());
-        }
-        before = Some(revision);
+        Ok(Some(Page { content, has_more: page.has_more }))
+    };
+    let has_more = print_listing(format, "versions", next_page).await?;
+    if format == Format::Json {
+        return Ok(());
     }
+    let Some(Entry { revision, version, .. }) = oldest else {
+        let older = older_word_if_paging(args.before);
+        let why = format!("the history has no {older}version of this key");
+        return Err(Failure::new(Exit::Refused, why));
+    };
+    if has_more {
+        output::print_to_stderr(&format!("there are more; continue with --before {revision}"));
+    } else if is_at_end && version > 1 {
+        output::print_to_stderr("older versions are compacted");
+    }
+    Ok(())
 }
 
 /// Returns the word "older " for a message if the user asked only for versions `before` a revision,

@@ -4,21 +4,21 @@ mod change;
 mod export;
 mod history;
 mod import;
+mod list;
 mod usage;
 mod watch;
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use paxosd_client::Keys;
 use paxosd_config::Env;
 
 use crate::args::{Format, KeysArgs, KeysCommand};
 use crate::connect::client::hints::read_failure;
 use crate::connect::connect;
 use crate::input::read_stdin_bytes;
+use crate::output;
 use crate::output::exit::Failure;
-use crate::output::{self, escape_for_display};
 
 /// Runs a subcommand of `paxosd keys`.
 pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
@@ -76,14 +76,8 @@ pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
         }
         KeysCommand::List { prefix, limit, values, revision, stale, gateways } => {
             let client = connect(&gateways, env).await?.with_stale_reads(stale);
-            let keys = client.keys(prefix).with_values(values).at(revision).limit(limit);
-            if gateways.output == Format::Json {
-                return output::print_json_response(keys.first_page().await.map_err(read_failure));
-            }
-            if print_key_pages(keys, values).await? {
-                output::print_to_stderr(&format!("there are more than {limit} keys; see --limit"));
-            }
-            Ok(())
+            let keys = client.keys(prefix).at(revision).limit(limit.unwrap_or(u64::MAX));
+            list::list(keys, values, gateways.output).await
         }
         KeysCommand::Watch { prefix, from, gateways } => {
             watch::watch(&prefix, from, &gateways, env).await
@@ -95,30 +89,5 @@ pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
         KeysCommand::Usage(args) => usage::usage(&args, env).await,
         KeysCommand::History(args) => history::history(&args, env).await,
         KeysCommand::Import(args) => import::import(&args, env).await,
-    }
-}
-
-/// Prints `keys` page by page. Returns whether there are more than their limit.
-async fn print_key_pages(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
-    let mut has_more = false;
-    loop {
-        let mark_incomplete = |failure: Failure| {
-            if has_more { failure.with_headline("the list is not complete") } else { failure }
-        };
-        let Some(page) = keys.next_page().await.map_err(read_failure).map_err(mark_incomplete)?
-        else {
-            return Ok(has_more);
-        };
-        let mut lines = String::new();
-        for entry in &page.keys {
-            lines.push_str(&escape_for_display(&entry.key));
-            if with_values {
-                lines.push('\t');
-                lines.push_str(&escape_for_display(&entry.value));
-            }
-            lines.push('\n');
-        }
-        output::print_bytes(lines.as_bytes())?;
-        has_more = page.has_more && !page.keys.is_empty();
     }
 }

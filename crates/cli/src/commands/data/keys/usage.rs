@@ -37,7 +37,7 @@ pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure>
         output::print_to_stderr("some leases have no keys; `paxosd leases prune` ends them");
     }
     if usage.has_more {
-        output::print_to_stderr("smaller prefixes appear only in the total; see --limit");
+        output::print_to_stderr("smaller prefixes appear only in the total");
     }
     Ok(())
 }
