@@ -67,7 +67,10 @@ fn more_than_a_thousand_leases_and_locks_are_all_listed() {
     let grant = |_| client.post("/leases", &json!({ "ttl": 900 })).unwrap().json["id"].as_u64();
     let leases: Vec<u64> = (0..1_050).map(grant).map(Option::unwrap).collect();
     // With such long names, the listings take two pages.
-    let contender = |id: &u64| json!({ "put": { "key": format!("{id:05000}/{id:x}"), "value": "", "lease": id } });
+    let contender = |id: &u64| {
+        let key = format!("{id:05000}/{id:x}");
+        json!({ "put": { "key": key, "value": "", "lease": id } })
+    };
     for chunk in leases.chunks(50) {
         apply(&cluster, chunk.iter().map(contender));
     }
