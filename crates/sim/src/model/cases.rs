@@ -43,6 +43,15 @@ pub const CASES: &[Case] = &[
         bug: Bug::PromoteBehind,
         play: fleet::a_machine_that_is_behind_gets_no_vote_and_blocks_nothing,
     },
+    Case { bug: Bug::ManualReplacesVote, play: directed::a_manual_proposal_replaces_no_vote },
+    Case {
+        bug: Bug::ManualMajorityChooses,
+        play: directed::a_manual_proposal_is_chosen_only_by_all_acceptors,
+    },
+    Case {
+        bug: Bug::ManualOutranksLeader,
+        play: directed::a_leader_prefers_the_vote_for_a_leader_to_a_manual_vote,
+    },
     Case { bug: Bug::ListOverData, play: fleet::members_start_with_a_list_that_is_too_short },
     Case { bug: Bug::ForgetJoining, play: fleet::an_interrupted_join_forms_no_cluster },
     Case { bug: Bug::StartAtAnyAddress, play: fleet::a_directory_does_not_start_as_another_member },

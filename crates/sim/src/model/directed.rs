@@ -101,6 +101,48 @@ pub(super) fn an_old_copy_of_a_directory_does_not_vote() {
     assert_eq!(acceptor.promise_after_change(), [], "it votes in the next epoch");
 }
 
+/// A person proposes another value for a slot whose value may be chosen.
+pub(super) fn a_manual_proposal_replaces_no_vote() {
+    let mut acceptor = Voter::formed();
+    acceptor.turn([(1, accept(ballot(5), 1, value("chosen", 10)))]);
+    let prepare = ToAcceptor::Prepare { ballot: manual_ballot(6), from_slot: Slot::FIRST };
+    let other = accept(manual_ballot(6), 1, value("other", 10));
+    let reply = acceptor.turn([(1, prepare), (1, other)]).pop();
+    assert!(matches!(reply, Some(Reply::Nack { .. })), "a manual proposal replaces a vote");
+}
+
+/// Acceptors 0 and 1 have chosen a value. Acceptor 2 missed it, and accepted a manual proposal.
+pub(super) fn a_leader_prefers_the_vote_for_a_leader_to_a_manual_vote() {
+    let chosen = value("chosen", 10);
+    for order in [[0, 2], [2, 0]] {
+        let mut leader = Candidate::new();
+        for place in order {
+            let vote = match place {
+                0 => accepted(1, ballot(1), &chosen),
+                _ => accepted(1, manual_ballot(2), &value("other", 10)),
+            };
+            leader.promised(place, vec![vote], 0);
+        }
+        assert_eq!(leader.proposed().get(&1), Some(&chosen), "a manual vote hides a chosen value");
+    }
+}
+
+/// Until the last acceptor has voted, it may hold a leader's vote that the next leader prefers.
+pub(super) fn a_manual_proposal_is_chosen_only_by_all_acceptors() {
+    let mut learner = Reader::new();
+    let batch = value("manual", 10);
+    let proposal = accepted(1, manual_ballot(2), &batch);
+    learner.receive(ground::proposer(0).node(), ToLearner::Proposed(proposal));
+    for place in 0..ground::ACCEPTORS {
+        let acceptor = ground::acceptor(place);
+        let vote =
+            Vote { acceptor, slot: Slot::FIRST, ballot: manual_ballot(2), digest: batch.digest() };
+        learner.receive(acceptor.node(), ToLearner::Vote(vote));
+        let is_delivered = learner.out.iter().any(|it| matches!(it, learner::Effect::Deliver(_)));
+        assert_eq!(is_delivered, place + 1 == ground::ACCEPTORS, "a manual value needs all votes");
+    }
+}
+
 /// A leader that finds a seal proposes it again, and nothing above it, whoever asks for more.
 pub(super) fn nothing_is_proposed_above_a_seal() {
     let mut leader = Candidate::new();
@@ -596,6 +638,10 @@ pub(super) fn second(places: &[usize], seal: u64) -> Epoch {
 
 pub(super) fn ballot(round: u64) -> Ballot {
     Ballot { round, proposer: ground::proposer(1), incarnation: Incarnation(1) }
+}
+
+fn manual_ballot(round: u64) -> Ballot {
+    Ballot { incarnation: Incarnation(0), ..ballot(round) }
 }
 
 fn value(text: &str, bytes: usize) -> Batch {

@@ -80,7 +80,8 @@ impl Promises {
                         voters.insert(acceptor);
                     }
                 }
-                Some((highest, _)) if highest.ballot > accepted.ballot => {}
+                Some((highest, _))
+                    if highest.ballot.precedence() > accepted.ballot.precedence() => {}
                 Some(_) if planted(Bug::SkipHighestAccepted) => {}
                 Some(_) | None => {
                     let voters = Tally::from_iter([acceptor]);
@@ -121,7 +122,7 @@ impl Promises {
         while slot < next_slot {
             let is_seal = seal.as_ref().is_some_and(|(seal_slot, _)| *seal_slot == slot);
             match self.highest_accepted.remove(&slot) {
-                Some((accepted, voters)) if quorum.is_phase2(&voters) => {
+                Some((accepted, voters)) if quorum.is_chosen(accepted.ballot, voters) => {
                     next_epoch = seal.as_ref().filter(|_| is_seal).map(|(_, epoch)| epoch.clone());
                     chosen.push(accepted);
                 }
