@@ -9,7 +9,7 @@ use paxosd::paxos::message::{
     Envelope, Message, Notice, Submission, ToAcceptor, ToGateway, ToProposer, Vote,
 };
 use paxosd::paxos::state_machine::Outcome;
-use paxosd::types::{Batch, Command, Index, SessionId, Slot};
+use paxosd::types::{Batch, Command, FormatVersion, Index, SessionId, Slot};
 use uuid::Uuid;
 
 use crate::fixture::{
@@ -71,5 +71,9 @@ fn notices() -> Message {
         Notice { id: command.id, outcome, slot, ballot: ballot(), keys: Bytes::new() }
     };
     let notices = (20_000_000..).zip(Commands::default().next()).map(notice).collect();
-    Message::Gateway(ToGateway::Notices { learner: learner(LEARNERS[0]), notices })
+    Message::Gateway(ToGateway::Notices {
+        learner: learner(LEARNERS[0]),
+        notices,
+        format: FormatVersion::FIRST,
+    })
 }

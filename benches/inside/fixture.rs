@@ -109,7 +109,7 @@ impl Commands {
         self.sent += each;
         let sequences = first..first + each;
         let write = |gateway, sequence| {
-            let operation = Operation::Write { key: None, values: vec![value()] };
+            let operation = Operation::Write { key: None, guards: None, values: vec![value()] };
             command(gateway, sequence, operation)
         };
         sequences.flat_map(|it| GATEWAYS.map(|gateway| write(gateway, it))).collect()

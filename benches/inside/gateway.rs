@@ -10,7 +10,7 @@ use criterion::{BatchSize, Criterion};
 use paxosd::paxos::gateway::{self, Effect, GatewayConfig, GatewaySettings, Input};
 use paxosd::paxos::message::{Notice, Outbound, ToGateway, ToProposer};
 use paxosd::paxos::state_machine::Outcome;
-use paxosd::types::{CommandId, Index, Instant, ProposerId, Slot};
+use paxosd::types::{CommandId, FormatVersion, Index, Instant, ProposerId, Slot};
 
 use crate::fixture::{
     COMMANDS, GATEWAYS, LEADER, LEARNERS, at, ballot, epoch, learner, node, value, values,
@@ -73,7 +73,10 @@ impl Gateway {
         let mut gateway = Self { core, out: Vec::new(), slot, index, is_answered: true };
         gateway.step(Input::Proposers([ProposerId(node(LEADER))].into()));
         gateway.step(Input::LinkUp(node(LEADER)));
-        gateway.take(received(LEADER, ToGateway::Leading { ballot: ballot() }));
+        gateway.take(received(
+            LEADER,
+            ToGateway::Leading { ballot: ballot(), format: FormatVersion::FIRST },
+        ));
         let [name] = gateway.submitted()[..] else { panic!("it asks for a session") };
         gateway.slot = gateway.slot.next();
         gateway.out.clear();
@@ -157,7 +160,10 @@ impl Gateway {
 }
 
 fn notices(notices: Vec<Notice>) -> Input {
-    received(LEARNERS[0], ToGateway::Notices { learner: learner(LEARNERS[0]), notices })
+    received(
+        LEARNERS[0],
+        ToGateway::Notices { learner: learner(LEARNERS[0]), notices, format: FormatVersion::FIRST },
+    )
 }
 
 fn received(from: u64, message: ToGateway) -> Input {

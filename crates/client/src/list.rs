@@ -1,12 +1,14 @@
 //! Appends values to the cluster's replicated list, each exactly once.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
+use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use uuid::Uuid;
 
 use crate::failover::{Call, Effect};
-use crate::{Appended, AppendedAll, Client, Response, Result};
+use crate::{Appended, AppendedAll, Client, Error, ErrorKind, Response, Result};
 
 impl Client {
     /// Appends `value` to the list, as JSON. The value is stored at most once, even if the client
@@ -33,6 +35,26 @@ impl Client {
         values: &[impl Serialize],
     ) -> Result<Response<AppendedAll>> {
         self.call(self.append_call(key, "values", values)?).await
+    }
+
+    /// Like [`Client::append_all_once`], but for a part of a file. `key` identifies the whole file,
+    /// and `lines` are the numbers of the part's first and last line, counted from 1. Send the parts
+    /// in order, each after the previous one has succeeded.
+    ///
+    /// No line is stored twice, however long the file is and however much else is appended. A part
+    /// that was stored too long ago to be compared fails with
+    /// [`Error::last_line_sent`](crate::Error::last_line_sent).
+    pub async fn append_lines_once(
+        &self,
+        key: &str,
+        lines: RangeInclusive<u64>,
+        values: &[impl Serialize],
+    ) -> Result<Response<AppendedAll>> {
+        let (first, last) = lines.into_inner();
+        let range = HeaderValue::try_from(format!("{first}-{last}"))
+            .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        let call = self.append_call(&format!("{key}/{first}"), "values", values)?;
+        self.call(call.header(HeaderName::from_static("paxos-lines"), range)).await
     }
 
     /// Builds an append request with the idempotency key `key`. Its JSON body has `content` in the

@@ -500,7 +500,7 @@ fn to_others() -> Vec<Message> {
     let body = Some(Bytes::from_static(b"{}"));
     let pages = vec![ReadPage { number: 6, body }, ReadPage { number: 7, body: None }];
     let clients = [
-        ToGateway::Notices { learner, notices },
+        ToGateway::Notices { learner, notices, format: FormatVersion::FIRST },
         ToGateway::Refused {
             proposer,
             number: 3,
@@ -513,7 +513,7 @@ fn to_others() -> Vec<Message> {
             ids: names,
             reason: RejectReason::JournalFull { lagging },
         },
-        ToGateway::Leading { ballot },
+        ToGateway::Leading { ballot, format: FormatVersion::FIRST },
         ToGateway::Pages { learner, pages },
     ];
     learners.map(Message::Learner).into_iter().chain(clients.map(Message::Gateway)).collect()
@@ -569,7 +569,7 @@ fn write() -> Command {
         id: name(),
         lowest_open: Sequence(2),
         origin: node(9),
-        operation: Operation::Write { key, values },
+        operation: Operation::Write { key, guards: None, values },
     }
 }
 

@@ -124,6 +124,7 @@ impl AcceptorHost {
                 | Arrival::Readable(..)
                 | Arrival::FormatReply(..)
                 | Arrival::Submit { .. }
+                | Arrival::Line { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }
                 | Arrival::Read(_)

@@ -11,7 +11,7 @@ use paxosd_core::kv::Store;
 use paxosd_core::paxos::acceptor::EpochReply;
 use paxosd_core::paxos::coordinator::{self, Context, Coordinator};
 use paxosd_core::paxos::event::Event;
-use paxosd_core::paxos::gateway::{self, Gateway};
+use paxosd_core::paxos::gateway::{self, Gateway, StreamId};
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{self, Verdict};
 use paxosd_core::paxos::machines::LocalMemberTable;
@@ -23,7 +23,7 @@ use paxosd_core::paxos::standby::Rereads;
 use paxosd_core::paxos::state_machine::{Delivered, UnreadableSlot};
 use paxosd_core::types::{
     AcceptorId, Batch, CommandId, Epoch, EpochId, FormatVersion, IdempotencyKey, Index, Instant,
-    LearnerId, NodeId, ProposerId, Role, Slot, StorageId,
+    LearnerId, NodeId, Operation, ProposerId, Role, Slot, StorageId,
 };
 
 use crate::acceptor_host::AcceptorHost;
@@ -111,6 +111,8 @@ pub(crate) enum Arrival {
     Detour(Option<NodeId>),
     /// A caller writes.
     Submit { id: OperationId, values: Vec<Bytes>, key: Option<IdempotencyKey>, deadline: Instant },
+    /// A caller writes the next line of a stream.
+    Line { id: OperationId, stream: StreamId, values: Vec<Bytes>, deadline: Instant },
     /// A caller asks for something of the keys. The request is encoded.
     Request { id: OperationId, request: Bytes, deadline: Instant },
     /// A caller wants to be certain of a command.
@@ -327,6 +329,7 @@ impl ProposerHost {
                 Arrival::Message(_)
                 | Arrival::Detour(_)
                 | Arrival::Submit { .. }
+                | Arrival::Line { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }
                 | Arrival::Read(_)
@@ -406,6 +409,17 @@ impl ClientHost {
                 Arrival::Submit { id, values, key, deadline } => {
                     let named = self.gateway.submit(now, values, key, deadline - self.behind);
                     out.push(named.map_or(Output::Turned(id), |name| Output::Named(id, name)));
+                    continue;
+                }
+                Arrival::Line { id, stream, .. } if self.gateway.must_line_wait(stream) => {
+                    out.push(Output::Turned(id));
+                    continue;
+                }
+                Arrival::Line { id, stream, values, deadline } => {
+                    let write = Operation::Write { key: None, guards: None, values };
+                    let deadline = deadline - self.behind;
+                    let name = self.gateway.accept_line(now, stream, write, deadline, &mut effects);
+                    out.push(Output::Named(id, name));
                     continue;
                 }
                 Arrival::Request { id, request, deadline } => {

@@ -82,6 +82,7 @@ mod slow;
 mod split;
 pub mod story;
 pub mod straggler;
+mod streams;
 pub mod takeover;
 mod trace;
 mod transit;

@@ -119,6 +119,7 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.life == life) else { return };
         host.behind += clock.map_or(Duration::ZERO, |then| self.now.since(then));
         node.host = Some(Host::Client(Box::new(host)));
+        self.workload.streams.on_disconnected(id);
         self.trace.note(self.now, Some(id), (Kind::Strikes, &[]), || "goes back".to_owned());
         for other in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.break_link(Route { from: id, to: other });

@@ -645,7 +645,7 @@ impl Oracle {
                 return;
             };
             match command.operation {
-                Operation::Write { key, values } => {
+                Operation::Write { key, values, .. } => {
                     self.judge_write(slot, name, outcome, key, &values);
                 }
                 Operation::Cancel { target } => {
@@ -779,13 +779,13 @@ impl Oracle {
                 });
                 self.answered = self.answered.max(last);
             }
-            Outcome::NotApplied => {
+            Outcome::NotApplied | Outcome::OutOfOrder => {
                 write.is_denied = true;
                 self.check(applied.is_empty() || is_keyed, "not applied means never", || {
                     format!("operation {id:?} was not applied, but the log has it at {applied:?}")
                 });
             }
-            Outcome::KeyReused => {
+            Outcome::KeyReused | Outcome::AlreadySent { .. } => {
                 // A repetition shares its values with an earlier one, which may well stand.
                 self.check(applied.is_empty() || is_keyed, "answers match the log", || {
                     format!("operation {id:?} was refused, but the log has it at {applied:?}")

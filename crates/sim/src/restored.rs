@@ -83,7 +83,7 @@ impl World {
             self.workload.keyed.push((key, values.clone()));
         }
         self.oracle.on_submit(OperationId(id), key, values.clone());
-        Operation::Write { key, values }
+        Operation::Write { key, guards: None, values }
     }
 
     /// Whether a learner other than `id` has what the cluster began with.

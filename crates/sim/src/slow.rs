@@ -8,7 +8,7 @@ use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::message::{Envelope, Message, ToGateway};
 use paxosd_core::paxos::proposer::Members;
 use paxosd_core::paxos::relays::{Hops, RelayRouter};
-use paxosd_core::types::{Ballot, Incarnation, Instant, ProposerId, Role};
+use paxosd_core::types::{Ballot, FormatVersion, Incarnation, Instant, ProposerId, Role};
 
 use crate::costs::{Layout, grant, node, put, send};
 use crate::disk::{Harm, SimStorage};
@@ -148,7 +148,7 @@ pub(crate) fn a_full_link_is_no_cut_one() {
     detours.set_peers([(leader, Role::Proposer)]);
     detours.on_link(start, leader, true, out);
     let ballot = Ballot { round: 1, proposer: ProposerId(leader), incarnation: Incarnation(1) };
-    let heartbeat = Message::Gateway(ToGateway::Leading { ballot });
+    let heartbeat = Message::Gateway(ToGateway::Leading { ballot, format: FormatVersion::FIRST });
     detours.receive(start, Envelope::new(leader, None, heartbeat), out);
     let seeks_after = (1..20).find(|&seconds| {
         detours.on_arriving(start + seconds * SECOND);

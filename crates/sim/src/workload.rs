@@ -9,7 +9,7 @@ use paxosd_core::kv::Store;
 use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::learner::ReadKind;
 use paxosd_core::paxos::message::RejectReason;
-use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::paxos::state_machine::{Delivered, Outcome};
 use paxosd_core::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Revision};
 use rand::RngExt;
 
@@ -18,6 +18,7 @@ use crate::kv::KvCallers;
 use crate::learner_host;
 use crate::oracle::OperationId;
 use crate::rng::{Of, SimRng};
+use crate::streams::Streams;
 use crate::trace::Kind;
 use crate::world::{Happening, World};
 
@@ -62,6 +63,7 @@ pub(crate) struct Workload {
     recent: Vec<CommandId>,
     /// Writes with a key, to be repeated.
     pub(crate) keyed: Vec<(IdempotencyKey, Vec<Bytes>)>,
+    pub(crate) streams: Streams,
     reads: BTreeMap<u64, Read>,
     /// How many operations began at each node.
     begun: BTreeMap<NodeId, u64>,
@@ -180,7 +182,12 @@ impl World {
         self.trace.note(self.now, Some(gateway), (Kind::Writes, &[number]), || {
             format!("is asked to write operation {number}, key {key:?}, {} values", values.len())
         });
-        self.give(gateway, Arrival::Submit { id, values, key, deadline });
+        let stream = if is_probe || key.is_some() { None } else { self.stream_for(gateway, id) };
+        let arrival = match stream {
+            Some(stream) => Arrival::Line { id, stream, values, deadline },
+            None => Arrival::Submit { id, values, key, deadline },
+        };
+        self.give(gateway, arrival);
     }
 
     fn cancel(&mut self, gateway: NodeId, number: u64, rng: &mut SimRng) {
@@ -306,8 +313,15 @@ impl World {
             format!("operation {} is {name}", id.0)
         });
         self.on_keys_named(id, name);
+        self.workload.streams.on_named(id, name);
         self.workload.names.insert(name, id);
         self.workload.recent.push(name);
+    }
+
+    /// A learner delivered a slot, which may contain writes of the callers.
+    pub(crate) fn on_writes_delivered(&mut self, delivered: &Delivered) {
+        self.verdicts.on_delivered(delivered, &mut self.oracle);
+        self.workload.streams.on_delivered(delivered, &mut self.oracle);
     }
 
     /// A gateway took no operation: too many are open.
@@ -387,6 +401,7 @@ impl World {
 
     /// A gateway's callers lose their connections with it.
     pub(crate) fn on_gateway_stopped(&mut self, gateway: NodeId) {
+        self.workload.streams.on_disconnected(gateway);
         let calls = self.workload.calls.values_mut().filter(|call| call.gateway == gateway);
         let mut probes = 0;
         for call in calls {

@@ -606,7 +606,7 @@ impl World {
                     self.waste.delivered += delivered.batch.len();
                     self.on_keys_delivered(&delivered);
                     self.on_file_delivered(&delivered);
-                    self.verdicts.on_delivered(&delivered, &mut self.oracle);
+                    self.on_writes_delivered(&delivered);
                     self.on_format(delivered.format);
                     self.mishaps.on_delivered(&delivered);
                     self.counters.slots = self.counters.slots.max(delivered.slot.get());

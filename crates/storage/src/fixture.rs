@@ -43,7 +43,11 @@ fn deliver_as(state_machine: &mut StateMachine, number: u64, sequence: u64) -> D
         id: CommandId { session: SessionId(Uuid::from_u128(7)), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),
         origin: node(9),
-        operation: if number == 1 { Operation::Open } else { Operation::Write { key, values } },
+        operation: if number == 1 {
+            Operation::Open
+        } else {
+            Operation::Write { key, guards: None, values }
+        },
     };
     state_machine.deliver(state_machine.slot().next(), ballot(), Batch::of(&[command])).unwrap()
 }

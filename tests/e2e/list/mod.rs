@@ -1,8 +1,10 @@
 //! The list of values: writes, reads, events and retention.
 
 pub(crate) mod events;
+mod line_order;
 mod memory;
 mod name_index;
+mod resent_files;
 pub(crate) mod resuming;
 mod retention;
 mod retries;

@@ -26,10 +26,10 @@ const IN_FLIGHT_MAX: u64 = 256;
 const STALL: Duration = Duration::from_secs(1);
 
 /// What the caller sends.
-struct Sender(TcpStream);
+pub(super) struct Sender(TcpStream);
 
 /// What the node answers.
-struct Answers {
+pub(super) struct Answers {
     reader: BufReader<TcpStream>,
     /// Lines of chunks that are not asked for yet.
     text: Vec<u8>,
@@ -37,7 +37,12 @@ struct Answers {
 }
 
 /// Opens a bulk write at client 1, whose answers wait in a buffer of `receive_bytes`.
-fn open(cluster: &Cluster, query: &str, headers: &str, receive_bytes: usize) -> (Sender, Answers) {
+pub(super) fn open(
+    cluster: &Cluster,
+    query: &str,
+    headers: &str,
+    receive_bytes: usize,
+) -> (Sender, Answers) {
     let port = cluster.node("client1").api_port;
     let mut stream = secured::connect_with(port, Some(receive_bytes));
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -54,11 +59,11 @@ fn open(cluster: &Cluster, query: &str, headers: &str, receive_bytes: usize) -> 
 
 impl Sender {
     /// Sends text, wherever its lines end.
-    fn send(&mut self, text: &[u8]) {
+    pub(super) fn send(&mut self, text: &[u8]) {
         self.0.write_all(&chunk(text)).unwrap();
     }
 
-    fn finish(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.0.write_all(b"0\r\n\r\n").unwrap();
     }
 
@@ -93,7 +98,7 @@ fn chunk(text: &[u8]) -> Vec<u8> {
 
 impl Answers {
     /// Reads the head.
-    fn head(&mut self) -> String {
+    pub(super) fn head(&mut self) -> String {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(self.reader.read_line(&mut head).unwrap(), 0, "{head}");
@@ -102,7 +107,7 @@ impl Answers {
     }
 
     /// The next line; `None` at the end, which must be in good order.
-    fn next(&mut self) -> Option<Value> {
+    pub(super) fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.text.iter().position(|&byte| byte == b'\n') {
                 let line: Vec<u8> = self.text.drain(..=end).collect();
@@ -122,13 +127,28 @@ impl Answers {
         }
     }
 
-    fn rest(&mut self) -> Vec<Value> {
+    pub(super) fn rest(&mut self) -> Vec<Value> {
         std::iter::from_fn(|| self.next()).collect()
     }
 }
 
+/// Sends each of `values` as a line of one request, and returns all answers.
+pub(super) fn send_all(
+    cluster: &Cluster,
+    query: &str,
+    headers: &str,
+    values: &[u64],
+) -> Vec<Value> {
+    let (mut sender, mut answers) = open(cluster, query, headers, 1 << 20);
+    let lines: Vec<String> = values.iter().map(u64::to_string).collect();
+    sender.send(lines.join("\n").as_bytes());
+    sender.finish();
+    answers.head();
+    answers.rest()
+}
+
 /// Commands that client 1 has under way.
-fn in_flight(cluster: &Cluster) -> u64 {
+pub(super) fn in_flight(cluster: &Cluster) -> u64 {
     cluster.view_logs("client1").unwrap()["in_flight"].as_u64().unwrap()
 }
 
@@ -233,6 +253,7 @@ fn a_stream_that_is_sent_again_under_its_key_is_applied_once() {
 fn only_so_many_lines_are_under_way_at_once() {
     apart("it pauses single nodes");
     let cluster = Cluster::ten();
+    cluster.wait_for_format();
     // The opening of the client's session would be under way too.
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {
@@ -333,6 +354,7 @@ fn lines_that_wait_for_room_go_with_their_caller() {
     const IN_FLIGHT_MAX: usize = 8;
     apart("it pauses single nodes");
     let cluster = Cluster::ten_with(|config| config.client.in_flight_max = IN_FLIGHT_MAX);
+    cluster.wait_for_format();
     assert_eq!(cluster.client(1).send("before").unwrap().status, 200);
     for acceptor in ["acceptor1", "acceptor2"] {
         cluster.pause(acceptor);

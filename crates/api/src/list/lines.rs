@@ -7,6 +7,9 @@
 //!                        └────── ResponseWriter ── response
 //! ```
 //!
+//! The gateway keeps the lines in order. If one of them cannot be appended, the gateway fails all
+//! later ones, and the reader ends the stream.
+//!
 //! The reader pauses while `LINES_IN_FLIGHT_MAX` responses are unsent, so a caller cannot send
 //! lines without reading the responses. A caller that stops reading does not delay others: its
 //! submitted lines still complete, and then only their short responses stay in memory.
@@ -24,25 +27,28 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, EXPECT};
 use hyper::{Request, Response};
-use paxosd_core::types::{IdempotencyKey, Pass};
+use paxosd_core::paxos::gateway::StreamId;
+use paxosd_core::types::{FileLines, IdempotencyKey, WriteGuards};
 use paxosd_http::access::Admission;
 use paxosd_http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
 use paxosd_http::lines::{Line, Splitter, Text};
 use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::audit::Origin;
-use paxosd_node::client::problem::{RETRY, not_applied, stopping};
-use paxosd_node::client::{CallError, Settled, Submitted};
+use paxosd_node::client::problem::{RETRY, earlier_line_failed, not_applied, stopping};
+use paxosd_node::client::{CallError, ListClient, Submitted};
+use paxosd_node::gateway::Append;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::ListService;
+use super::guards::{guards_of, reject_file_lines};
 use super::readable::check_readable;
 use super::send::WriteResponse;
 use super::write::idempotency_key_text;
-use super::{ListService, Write};
 use crate::request::{check_content_encoding, millis_option};
 use crate::response::HttpResult;
 
@@ -53,17 +59,13 @@ const LINES_IN_FLIGHT_MAX: usize = 256;
 /// length of its value.
 const LINE_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// How many lines of one request are polled concurrently. A line that must query a learner, or
-/// finds a queue full, then does not delay the next line.
+/// How many lines of one request are polled concurrently. A line that must query a learner then
+/// does not delay the next line.
 const LINES_POLLED_AT_ONCE_MAX: usize = 16;
 
 /// How long to wait for more of the request body before the request fails. A caller can send an
 /// empty line to keep an idle request alive.
 const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long to pause before submitting a line again, after its write was refused because a queue
-/// was full.
-const QUEUE_FULL_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the reader discards the rest of the body after the stream has failed.
 const BODY_DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -118,6 +120,10 @@ struct LineReader {
     value_bytes_max: usize,
     /// The request's `Idempotency-Key`. Each line derives its own key from it.
     idempotency_key: Option<Vec<u8>>,
+    /// The guards that all lines share if the request has an idempotency key.
+    guards: WriteGuards,
+    /// Identifies the lines of this request at the gateway.
+    stream: StreamId,
     /// Whether the response to a line waits until the outcome of its write is known.
     waits_for_outcome: bool,
     /// The timeout that the caller has requested for the write of each line, if any.
@@ -129,9 +135,8 @@ struct LineReader {
     request_memory_budget: Arc<MemoryBudget>,
     /// Passes the pending response of each line to the `ResponseWriter`, in line order.
     responses: mpsc::Sender<LineResponseFuture>,
-    /// Cancelled when the node stops or the request body breaks off. Lines that were refused
-    /// because a queue was full are then no longer submitted again.
-    stop_retrying: CancellationToken,
+    /// Cancelled when a line has failed in a way that ends the stream.
+    line_failed: CancellationToken,
 }
 
 /// Writes the responses in the order of their lines.
@@ -174,6 +179,7 @@ impl ListService {
         request: Request<Incoming>,
     ) -> HttpResult {
         check_content_encoding(request.headers())?;
+        reject_file_lines(request.headers())?;
         self.list.await_users().await;
         let query = Query::of(request.uri());
         let limits = self.settings.config().limits.clone();
@@ -191,12 +197,14 @@ impl ListService {
             next_line_number: 1,
             value_bytes_max: limits.value_bytes,
             idempotency_key: key,
+            guards: guards_of(&caller.caller, None),
+            stream: ListClient::new_stream_id(),
             waits_for_outcome: wait,
             timeout_ms,
             in_flight_line_permits: Arc::new(Semaphore::new(LINES_IN_FLIGHT_MAX)),
             request_memory_budget: Arc::new(MemoryBudget::new(limits.request_bytes)),
             responses: sender,
-            stop_retrying: self.streams.closing.child_token(),
+            line_failed: CancellationToken::new(),
         };
         // The server sends `100 Continue` only before the response begins. So if the caller expects
         // it, read from the body first.
@@ -211,33 +219,6 @@ impl ListService {
         response.headers_mut().insert(CONTENT_TYPE, NDJSON);
         Ok(sse::unbuffered(response))
     }
-
-    /// Waits for the outcome of a line. While a queue is full, submits the line again until the
-    /// write's timeout, because a long stream should be slowed down and not rejected in parts.
-    async fn await_outcome_with_retries(
-        &self,
-        mut submitted: Result<Submitted, CallError>,
-        pass: Option<Pass>,
-        write: Write,
-        ending: &CancellationToken,
-    ) -> Result<Settled, CallError> {
-        let until = Instant::now() + self.timeout(write.timeout_ms);
-        loop {
-            let settled = self.list.settled(submitted?).await;
-            if !settled.as_ref().is_err_and(CallError::is_queue_full) || ending.is_cancelled() {
-                return settled;
-            }
-            sleep(QUEUE_FULL_RETRY_PAUSE).await;
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return settled;
-            }
-            let timeout_ms = Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-            // The refused attempt was certainly not applied, so it is safe to resubmit the line
-            // under a new request id.
-            submitted = self.submit(pass, Write { timeout_ms, ..write.clone() }).await;
-        }
-    }
 }
 
 impl LineReader {
@@ -248,15 +229,15 @@ impl LineReader {
         let closing = self.service.streams.closing.clone();
         // There is no `await` between submitting a line, queueing its reply and advancing
         // `next_line_number`. So cancellation never loses a line or reports it twice.
-        let ended = closing.run_until_cancelled(self.submit_all(first)).await;
-        let problem = match ended {
-            Some(Ok(()) | Err(StopReason::Disconnected)) => return,
-            Some(Err(StopReason::Failed(problem))) => {
-                self.stop_retrying.cancel();
-                problem
-            }
-            None => stopping(),
+        let line_failed = self.line_failed.clone();
+        let ended = tokio::select! {
+            biased;
+            () = closing.cancelled() => Err(StopReason::Failed(stopping())),
+            () = line_failed.cancelled() => Err(StopReason::Failed(earlier_line_failed())),
+            ended = self.submit_all(first) => ended,
         };
+        self.service.list.end_stream(self.stream).await;
+        let Err(StopReason::Failed(problem)) = ended else { return };
         let number = self.next_line_number;
         let hint = if self.idempotency_key.is_some() {
             // Advise resending all lines, not just the rest, because each line's idempotency key is
@@ -265,6 +246,8 @@ impl LineReader {
                 "nothing from line {number} on was taken: send all lines again under the same key, \
                  and none is applied twice"
             )
+        } else if line_failed.is_cancelled() {
+            format!("nothing from line {number} on was taken: continue at the line that has failed")
         } else {
             format!("nothing from line {number} on was taken: send it again")
         };
@@ -341,20 +324,30 @@ impl LineReader {
             .await
             .map_err(StopReason::Failed)?;
         let queue_slot = self.responses.reserve().await.map_err(|_| StopReason::Disconnected)?;
-        let write = Write {
-            values: vec![value],
-            key: self.idempotency_key.as_ref().map(|key| idempotency_key_of_line(key, line.number)),
-            wait: self.waits_for_outcome,
-            timeout_ms: self.timeout_ms,
-            has_values_array: false,
-        };
-        let pass = self.service.list.permissions(&self.caller).pass();
+        let append = self.append_of(line.number, value);
         // Only count the line. It waits for earlier lines on purpose, so its time says nothing.
-        drop(self.service.list.meter(&write.values));
-        let submitted = self.service.submit(pass, write.clone()).await;
+        drop(self.service.list.meter(&append.values));
+        let submitted = self.service.list.submit(append, Some(self.stream)).await;
         let memory = (request_memory, shared_memory);
-        queue_slot.send(self.response_future(line.number, submitted, pass, write, permit, memory));
+        queue_slot.send(self.response_future(line.number, submitted, permit, memory));
         Ok(())
+    }
+
+    /// Returns the write for the line `number`.
+    fn append_of(&self, number: u64, value: Bytes) -> Append {
+        let file_key = self.idempotency_key.as_deref();
+        let guards = file_key.map(|key| {
+            let lines = FileLines { file: IdempotencyKey::of(key), first: number, last: number };
+            Box::new(WriteGuards { lines: Some(lines), ..self.guards })
+        });
+        Append {
+            values: vec![value],
+            key: file_key.map(|key| idempotency_key_of_line(key, number)),
+            guards,
+            pass: self.service.list.permissions(&self.caller).pass(),
+            timeout: self.service.timeout(self.timeout_ms),
+            wait: self.waits_for_outcome,
+        }
     }
 
     /// Returns the future for the response to a submitted line. The future holds `memory` until the
@@ -363,21 +356,24 @@ impl LineReader {
         &self,
         number: u64,
         submitted: Result<Submitted, CallError>,
-        pass: Option<Pass>,
-        write: Write,
         permit: OwnedSemaphorePermit,
         memory: (OwnedPermit, Permit),
     ) -> LineResponseFuture {
         let service = self.service.clone();
-        let ending = self.stop_retrying.clone();
+        let line_failed = self.line_failed.clone();
         Box::pin(async move {
-            let settled = service.await_outcome_with_retries(submitted, pass, write, &ending).await;
+            let settled = async { service.list.settled(submitted?).await }.await;
             drop(memory);
             let text = match settled {
                 Ok(settled) => {
                     success_line(number, &WriteResponse::of(settled, "value sent", false))
                 }
-                Err(error) => error_line(number, error.into()),
+                Err(error) => {
+                    if !error.continues_stream() {
+                        line_failed.cancel();
+                    }
+                    error_line(number, error.into())
+                }
             };
             LineResponse { text, _permit: Some(permit) }
         })

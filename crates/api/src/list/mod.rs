@@ -2,6 +2,7 @@
 //! and learners serve reads (`ValuesService`).
 
 mod events;
+mod guards;
 mod legacy;
 mod lines;
 mod outcome;

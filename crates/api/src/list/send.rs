@@ -6,15 +6,17 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::Pass;
+use paxosd_core::types::FileLines;
 use paxosd_http::access::Admission;
 use paxosd_http::body::{is_ndjson, json as json_response};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::problem::{not_applied, stopping};
-use paxosd_node::client::{CallError, Delivery, Settled, Submitted};
+use paxosd_node::client::{Delivery, Settled};
+use paxosd_node::gateway::Append;
 use paxosd_node::proposer_status;
 use serde::Serialize;
 
+use super::guards::{file_lines_of, guards_of};
 use super::{ListService, Write};
 use crate::request::{read_json_body, timeout_or_default};
 use crate::response::HttpResult;
@@ -103,7 +105,8 @@ impl ListService {
         // The values are copied. Free the body's memory now, because the outcome may take a long
         // time.
         drop(body);
-        self.write(caller, write, "value sent").await
+        let lines = file_lines_of(request.headers(), write.values.len()).map_err(not_applied)?;
+        self.write(caller, write, lines, "value sent").await
     }
 
     /// Handles `POST /propose` on a proposer. With `?forward=false`, only the leader accepts the
@@ -135,19 +138,8 @@ impl ListService {
         // The values are copied. Free the body's memory now, because the outcome may take a long
         // time.
         drop(body);
-        self.write(caller, write, "proposal received").await
-    }
-
-    /// Hands a write to this node's gateway, which sends it to the leader. Writes keep the order of
-    /// these calls. `pass` identifies the version of the user's permissions, so that the learners
-    /// can refuse a revoked user.
-    pub(super) async fn submit(
-        &self,
-        pass: Option<Pass>,
-        write: Write,
-    ) -> Result<Submitted, CallError> {
-        let timeout = self.timeout(write.timeout_ms);
-        self.list.submit_with(pass, write.values, write.key, timeout, write.wait).await
+        let lines = file_lines_of(request.headers(), write.values.len()).map_err(not_applied)?;
+        self.write(caller, write, lines, "proposal received").await
     }
 
     /// Returns how long a write waits for its outcome: `timeout_ms`, or else `client.timeout_ms`.
@@ -155,8 +147,15 @@ impl ListService {
         timeout_or_default(timeout_ms, self.settings.config().client.timeout_ms)
     }
 
-    /// Writes the values, and responds with `status` when they are delivered.
-    async fn write(&self, caller: &Admission, write: Write, status: &'static str) -> HttpResult {
+    /// Writes the values, and responds with `status` when they are delivered. `lines` says which
+    /// lines of a file the values are.
+    async fn write(
+        &self,
+        caller: &Admission,
+        write: Write,
+        lines: Option<FileLines>,
+        status: &'static str,
+    ) -> HttpResult {
         let _meter = self.list.meter(&write.values);
         let mut permissions = self.list.permissions(caller);
         // With `wait=false`, the write cannot be retried if the learners find that it was
@@ -166,8 +165,15 @@ impl ListService {
             self.list.await_users().await;
         }
         let settled = loop {
-            let settled =
-                self.list.settled(self.submit(permissions.pass(), write.clone()).await?).await;
+            let append = Append {
+                values: write.values.clone(),
+                key: write.key,
+                guards: write.key.map(|_| Box::new(guards_of(&caller.caller, lines))),
+                pass: permissions.pass(),
+                timeout: self.timeout(write.timeout_ms),
+                wait: write.wait,
+            };
+            let settled = self.list.settled(self.list.submit(append, None).await?).await;
             if !permissions.retries(settled.as_ref().err()).await? {
                 break settled?;
             }

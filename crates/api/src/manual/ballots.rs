@@ -246,5 +246,8 @@ fn manual_batch(slot: Slot, value: &str, origin: NodeId) -> Batch {
         operation,
     };
     let values = vec![Bytes::copy_from_slice(value.as_bytes())];
-    Batch::of(&[command(0, Operation::Open), command(1, Operation::Write { key: None, values })])
+    Batch::of(&[
+        command(0, Operation::Open),
+        command(1, Operation::Write { key: None, guards: None, values }),
+    ])
 }

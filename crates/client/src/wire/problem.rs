@@ -70,6 +70,8 @@ pub struct Problem {
     pub(crate) repeated: Option<bool>,
     /// Present if a different write had already used the request's idempotency key.
     pub(crate) first: Option<FirstOutcome>,
+    /// The last appended line of a file, if the request had lines at or before it.
+    pub(crate) last_line: Option<u64>,
     /// The format version that the call needs, if the cluster does not use that version yet.
     needs_format: Option<u32>,
     /// A short error text, which etcd's API uses too. It is shown if `detail` is absent.

@@ -137,7 +137,7 @@ pub(super) fn values(texts: &[&str]) -> Vec<Bytes> {
 
 /// A command that appends `texts` to the list of values.
 pub(super) fn write(session_number: u128, sequence: u64, texts: &[&str]) -> Command {
-    let operation = Operation::Write { key: None, values: values(texts) };
+    let operation = Operation::Write { key: None, guards: None, values: values(texts) };
     command(command_id(session_number, sequence), operation)
 }
 
@@ -149,7 +149,7 @@ pub(super) fn write_once(
     texts: &[&str],
 ) -> Command {
     let key = Some(IdempotencyKey::of(key.as_bytes()));
-    let operation = Operation::Write { key, values: values(texts) };
+    let operation = Operation::Write { key, guards: None, values: values(texts) };
     command(command_id(session_number, sequence), operation)
 }
 

@@ -837,6 +837,8 @@ pub enum ToGateway {
     Notices {
         /// The learner that has applied the commands.
         learner: LearnerId,
+        /// The format version in force. Older binaries send none, which reads as the first.
+        format: FormatVersion,
         /// One outcome for each command.
         notices: Vec<Notice>,
     },
@@ -868,6 +870,8 @@ pub enum ToGateway {
     Leading {
         /// The leader's ballot.
         ballot: Ballot,
+        /// The format version in force, or the first version if the leader does not know it.
+        format: FormatVersion,
     },
     /// The replies to forwarded reads. The daemon's gateway task passes them to the callers.
     Pages {

@@ -944,6 +944,22 @@ bugs! {
     ResumeInsideGap,
     /// A cursor from before a restore is used without a check.
     TrustOldCursor,
+    /// A learner appends a line of a stream before the line that precedes it.
+    IgnorePreviousLine,
+    /// A gateway sends several lines of a stream at once although learners cannot check their order.
+    PipelineLinesBeforeFormat,
+    /// A gateway sends further lines of a stream after one has failed.
+    ContinueFailedStream,
+    /// A gateway sends the guards of a write before format version 12.
+    GuardsBeforeFormat,
+    /// All callers share the idempotency keys of writes to the list.
+    ShareKeys,
+    /// A retry is not recognised if only one of the two attempts names the owner of its key.
+    MissUnownedKey,
+    /// A learner appends a line of a file again once the line's idempotency key has expired.
+    AppendFileAgain,
+    /// A learner that loads a snapshot forgets how far each file was appended.
+    ForgetFiles,
     /// A learner applies a request with a signature before format version 11.
     SignatureBeforeFormat,
     /// A learner records the time of a version before format version 11.

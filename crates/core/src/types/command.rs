@@ -12,7 +12,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::xxh3::{Hash128, xxh3_64, xxh3_128};
-use super::{Epoch, FileRecord, FormatVersion, Index, NodeId};
+use super::{Epoch, FileRecord, FormatVersion, Index, NodeId, WriteGuards};
 
 /// The id of the session in which a client node's gateway submits commands. Learners remember
 /// sessions to apply each command only once.
@@ -165,8 +165,11 @@ pub enum Operation {
     Open,
     /// Appends values at consecutive indices: all of them or none.
     Write {
-        /// The idempotency key. Learners apply at most one write with the same key.
+        /// The idempotency key. Learners apply at most one write of a caller with the same key.
         key: Option<IdempotencyKey>,
+        /// What learners check before they append the values. A write that has no idempotency key
+        /// and is no line of a stream needs none.
+        guards: Option<Box<WriteGuards>>,
         /// The values to append. Each is a JSON text.
         values: Vec<Bytes>,
     },
@@ -268,6 +271,17 @@ impl Operation {
         }
     }
 
+    /// Returns the guards of a write, or `None` for any other operation.
+    pub fn guards_mut(&mut self) -> Option<&mut Option<Box<WriteGuards>>> {
+        if let Self::WithPass { operation, .. } = self {
+            operation.guards_mut()
+        } else if let Self::Write { guards, .. } = self {
+            Some(guards)
+        } else {
+            None
+        }
+    }
+
     /// Returns the values of a write, or the encoded key-value request. Other operations have no
     /// payload.
     pub(crate) fn payload(&self) -> &[Bytes] {
@@ -286,15 +300,16 @@ impl Operation {
 
     /// The first format version that contains this operation.
     #[must_use]
-    pub const fn format(&self) -> FormatVersion {
+    pub fn format(&self) -> FormatVersion {
         match self {
+            Self::Write { guards: Some(_), .. } => FormatVersion::GUARDS,
             Self::Open | Self::Write { .. } | Self::Cancel { .. } => FormatVersion::FIRST,
             Self::RaiseFormat { .. } => FormatVersion::new(2),
             Self::Seal { epoch } => epoch.format(),
             Self::RecordFile { .. } => FormatVersion::RECORDS,
             Self::Skip { .. } => FormatVersion::SNAPSHOTS,
             Self::Keys { .. } => FormatVersion::KEYS,
-            Self::WithPass { .. } => FormatVersion::USERS,
+            Self::WithPass { operation, .. } => operation.format().max(FormatVersion::USERS),
         }
     }
 

@@ -96,6 +96,10 @@ impl FormatVersion {
     /// The version in which each version of a key records its time and its caller.
     pub const AUTHORS: Self = Self(11);
 
+    /// The version in which a write to the list can carry guards: the owner of its idempotency key,
+    /// the previous line of its stream, and its lines of a file.
+    pub const GUARDS: Self = Self(12);
+
     /// The highest version that this binary reads and writes.
     pub const NEWEST: Self = Self(12);
 

@@ -8,6 +8,7 @@ mod command;
 mod epoch;
 pub mod exclusion;
 mod format;
+mod guards;
 mod listing;
 pub mod machines;
 mod node;
@@ -28,6 +29,7 @@ pub use epoch::{
 };
 pub use format::FormatVersion;
 pub use format::NewerFormat;
+pub use guards::{FileLines, KeyOwner, WriteGuards};
 pub use listing::{FileRecord, Listing};
 pub use node::{
     AcceptorId, LearnerId, NodeId, NodeIdError, ProposerId, Role, RoleError, StorageId,

@@ -39,6 +39,14 @@ pub enum CallError {
     /// This write's idempotency key was already used for a write of different values.
     #[error("Idempotency-Key used with another value")]
     KeyReused(CommandId),
+    /// The write has lines of a file that is already past them.
+    #[error("the file with this idempotency key is already appended up to line {last_line}")]
+    AlreadySent {
+        /// The id of the write.
+        id: CommandId,
+        /// The number of the file's last appended line.
+        last_line: u64,
+    },
     /// No leader accepted the write.
     #[error("{why}")]
     NotApplied {
@@ -169,13 +177,22 @@ pub enum Rejection {
     /// The disks of too many members are full.
     #[error("too many acceptors or learners have no space left")]
     NoSpace,
+    /// The write is a line of a stream in which an earlier line has failed.
+    #[error("a stream ends at its first failed line, so that its lines keep their order")]
+    EarlierLineFailed,
 }
 
 impl CallError {
-    /// Whether a queue was full. The same write may succeed a moment later.
+    /// Returns whether the later lines of a stream can be appended after a line with this error.
     #[must_use]
-    pub const fn is_queue_full(&self) -> bool {
-        matches!(self, Self::TooManyInFlight(_) | Self::NotApplied { why: Rejection::Busy, .. })
+    pub const fn continues_stream(&self) -> bool {
+        matches!(
+            self,
+            Self::TooLarge { .. }
+                | Self::KeyReused(_)
+                | Self::AlreadySent { .. }
+                | Self::RepeatedWithoutDetails(_)
+        )
     }
 
     /// Returns the error for the write `id`, which has ended with the unsuccessful `outcome`.
@@ -188,6 +205,10 @@ impl CallError {
         let why = Rejection::of(shared, reason);
         if outcome == Outcome::KeyReused {
             Self::KeyReused(id)
+        } else if let Outcome::AlreadySent { last_line } = outcome {
+            Self::AlreadySent { id, last_line }
+        } else if outcome == Outcome::OutOfOrder {
+            Self::NotApplied { id, why: Rejection::EarlierLineFailed }
         } else if let Outcome::KeysRefused(refusal) = outcome {
             Self::Refused(refusal)
         } else if outcome == Outcome::NotApplied {

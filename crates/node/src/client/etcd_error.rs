@@ -48,6 +48,7 @@ impl From<CallError> for Error {
             }
             // Only the API for the list of values produces these errors, never etcd's API.
             CallError::KeyReused(_)
+            | CallError::AlreadySent { .. }
             | CallError::NeverSent(_)
             | CallError::NotRemembered(_)
             | CallError::Deleted { .. } => Self::invalid(error.to_string()),

@@ -1,13 +1,14 @@
 //! Appends values to the replicated list of values, and finds out the outcome of a write.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use paxosd_core::paxos::gateway::WriteResult;
+use paxosd_core::paxos::gateway::{StreamId, WriteResult};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{Ballot, CommandId, IdempotencyKey, Index, Pass, Revision, Slot};
+use paxosd_core::types::{Ballot, CommandId, Index, Revision, Slot};
 use paxosd_http::access::Admission;
 use serde::Deserialize;
 use tokio::sync::oneshot;
@@ -18,7 +19,9 @@ use super::sizes::check_values_size;
 use super::{CallError, LearnerClient, Permissions, confirm_users};
 use crate::Shared;
 use crate::activity::{Meter, Phase};
-use crate::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
+use crate::gateway::{
+    Append, Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply,
+};
 
 /// How long a learner may take to describe one value.
 const VALUE_DETAILS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,7 +41,7 @@ pub struct ListClient {
     learners: LearnerClient,
 }
 
-/// A write that the gateway has received. Its order among the other writes is fixed.
+/// A write that the gateway has received.
 #[derive(Debug)]
 pub struct Submitted(oneshot::Receiver<Result<WriteReply, TooManyInFlight>>);
 
@@ -112,44 +115,38 @@ impl ListClient {
         }
     }
 
-    /// Hands `values` to the gateway, which submits writes in the order of the calls to this
-    /// function, and retries for up to `timeout`. If `wait` is set, [`settled`](Self::settled)
-    /// waits for the outcome.
+    /// Hands `append` to the gateway. [`settled`](Self::settled) waits for the reply.
+    ///
+    /// The lines of a `stream` are appended in the order of these calls. If one fails, so do all
+    /// later ones, unless the error [lets the stream continue](CallError::continues_stream).
     ///
     /// # Errors
     /// When the values are too large, or the node stops.
     pub async fn submit(
         &self,
-        values: Vec<Bytes>,
-        key: Option<IdempotencyKey>,
-        timeout: Duration,
-        wait: bool,
+        append: Append,
+        stream: Option<StreamId>,
     ) -> Result<Submitted, CallError> {
-        let pass = self.shared.access.pass_of(&Admission::of_node());
-        self.submit_with(pass, values, key, timeout, wait).await
-    }
-
-    /// Like [`submit`](Self::submit), but the write carries `pass`: the proof that this node has
-    /// checked the caller's permissions. Learners refuse the write if those permissions were
-    /// revoked since.
-    pub async fn submit_with(
-        &self,
-        pass: Option<Pass>,
-        values: Vec<Bytes>,
-        key: Option<IdempotencyKey>,
-        timeout: Duration,
-        wait: bool,
-    ) -> Result<Submitted, CallError> {
-        check_values_size(&self.shared.config(), &values)?;
+        let has_guards = append.guards.is_some() || stream.is_some();
+        check_values_size(&self.shared.config(), &append.values, has_guards)?;
         let (reply, received) = oneshot::channel();
-        if !self
-            .gateway
-            .tell(Call::Send { values, key, timeout, wait, reply }.with_pass(pass))
-            .await
-        {
+        if !self.gateway.tell(Call::Send { append, stream, reply }).await {
             return Err(CallError::Stopping);
         }
         Ok(Submitted(received))
+    }
+
+    /// Returns the id for a new stream of lines. Pass it to [`end_stream`](Self::end_stream) after
+    /// the last line.
+    #[must_use]
+    pub fn new_stream_id() -> StreamId {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        StreamId(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Lets the gateway forget `stream`, once the submitted lines have their outcomes.
+    pub async fn end_stream(&self, stream: StreamId) {
+        self.gateway.tell(Call::EndStream(stream)).await;
     }
 
     /// Waits for the gateway's reply to a write.

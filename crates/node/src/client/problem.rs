@@ -40,10 +40,15 @@ fn problem_without_detail(error: CallError) -> Problem {
             .outcome(Outcome::KeyReused)
             .request_id(id.to_string())
             .hint(
-                "this key has appended a value already, perhaps for another caller: all callers \
-                 share these keys. A retry must repeat its text byte for byte, with the fields in \
-                 the same order; only a new value takes a new key",
+                "this key has appended a value already. A retry must repeat its text byte for \
+                 byte, with the fields in the same order; only a new value takes a new key",
             ),
+        CallError::AlreadySent { id, last_line } => {
+            not_applied(Problem::conflict("The lines were already sent"))
+                .request_id(id.to_string())
+                .member("last_line", last_line)
+                .hint("send only the later lines; another file takes another key")
+        }
         CallError::NotApplied { id, why } => {
             not_applied(problem_for_rejection(why)).request_id(id.to_string())
         }
@@ -133,10 +138,17 @@ fn problem_for_rejection(why: Rejection) -> Problem {
         }
         Rejection::TooLarge(bytes_max) => too_large("limits.frame_bytes_max", bytes_max, None)
             .hint("send less, or give all nodes the same limits.frame_bytes_max"),
+        Rejection::EarlierLineFailed => earlier_line_failed(),
         Rejection::NoProposer => Problem::unavailable("No proposer available", RETRY)
             .leader(None)
             .hint("start a proposer, or check the network to it"),
     }
+}
+
+/// Returns the error for the lines of a stream that follow a failed line.
+#[must_use]
+pub fn earlier_line_failed() -> Problem {
+    Problem::unavailable("An earlier line has failed", RETRY)
 }
 
 fn read_timeout_problem() -> Problem {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use paxosd_config::Config;
+use paxosd_core::paxos::codec::command::GUARDS_BYTES_MAX;
 
 use super::CallError;
 
@@ -29,9 +30,14 @@ pub fn node_call_bytes_max(config: &Config) -> usize {
 
 /// Checks that the command for these values fits into a message between nodes, and into a journal
 /// segment.
-pub(super) fn check_values_size(config: &Config, values: &[Bytes]) -> Result<(), CallError> {
+pub(super) fn check_values_size(
+    config: &Config,
+    values: &[Bytes],
+    has_guards: bool,
+) -> Result<(), CallError> {
     let bytes: usize = values.iter().map(|value| VALUE_LENGTH_PREFIX_BYTES + value.len()).sum();
-    check_size(COMMAND_HEADER_BYTES_MAX + bytes, config.command_bytes_max())
+    let guards_bytes = if has_guards { GUARDS_BYTES_MAX } else { 0 };
+    check_size(COMMAND_HEADER_BYTES_MAX + guards_bytes + bytes, config.command_bytes_max())
 }
 
 /// Checks that the command for this encoded key-value request fits into a message between nodes,
@@ -66,7 +72,7 @@ mod tests {
             Command { id, lowest_open: Sequence(1), origin, operation }.to_bytes().len()
         };
         let key = Some(IdempotencyKey::of(b"key"));
-        let write = length(Operation::Write { key, values: vec![Bytes::new(); 100] });
+        let write = length(Operation::Write { key, guards: None, values: vec![Bytes::new(); 100] });
         assert!(write <= COMMAND_HEADER_BYTES_MAX + 100 * VALUE_LENGTH_PREFIX_BYTES, "{write}");
         assert!(length(Operation::Keys { request: Bytes::new() }) <= COMMAND_HEADER_BYTES_MAX);
     }

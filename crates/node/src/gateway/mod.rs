@@ -4,6 +4,7 @@
 //! The core's `Gateway` decides where and when to send each command. This task adds the callers
 //! that wait for outcomes, a memory limit, and the short reads that travel over links.
 
+mod lines;
 mod link_reads;
 mod other_cluster;
 mod responses;
@@ -16,16 +17,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxosd_config::Config;
 use paxosd_core::paxos::gateway::{
-    self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
+    self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, StreamId, WriteResult,
 };
 use paxosd_core::paxos::message::{Outbound, ReadPage, Subject, ToGateway, ToLearner};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::{
-    CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Operation, Pass,
+    CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Operation, Pass, WriteGuards,
 };
 use tokio::sync::{mpsc, oneshot};
 
+use self::lines::WaitingStreams;
 use self::link_reads::LinkReads;
 pub(crate) use self::responses::Responses;
 use self::responses::appended_values;
@@ -38,19 +40,17 @@ use super::wakeups::{Wakeup, Wakeups};
 /// A request to the gateway's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Appends these values to the replicated list of values.
+    /// Appends values to the replicated list of values.
     Send {
-        /// The values, each as JSON text.
-        values: Vec<Bytes>,
-        /// The caller's idempotency key.
-        key: Option<IdempotencyKey>,
-        /// How long the caller waits.
-        timeout: Duration,
-        /// Whether the caller waits for the outcome. Otherwise it gets the request id at once.
-        wait: bool,
+        /// The values, and how to append them.
+        append: Append,
+        /// The stream whose next line this is, if any.
+        stream: Option<StreamId>,
         /// Receives the result.
-        reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
+        reply: WriteReplySender,
     },
+    /// No further line of this stream follows.
+    EndStream(StreamId),
     /// Submits this request to the key-value store.
     Keys {
         /// The encoded request.
@@ -58,7 +58,7 @@ pub enum Call {
         /// How long the caller waits.
         timeout: Duration,
         /// Receives the result.
-        reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
+        reply: WriteReplySender,
     },
     /// Sends a short read to this learner over its link. The reply is the body of a [`ReadPage`],
     /// or `None` if the read must use HTTP.
@@ -82,8 +82,8 @@ pub enum Call {
     Restore(Vec<Response>),
     /// Requests the task's status.
     Status(oneshot::Sender<TaskStatus>),
-    /// A [`Call::Send`] or [`Call::Keys`] with a pass: the proof that this node has checked the
-    /// caller's permissions. Learners refuse the write if those permissions were revoked since.
+    /// A [`Call::Keys`] with a pass: the proof that this node has checked the caller's permissions.
+    /// Learners refuse the write if those permissions were revoked since.
     WithPass(Pass, Box<Call>),
 }
 
@@ -96,6 +96,34 @@ impl Call {
         }
     }
 }
+
+/// A caller's write to the list of values.
+#[derive(Debug, Clone)]
+pub struct Append {
+    /// The values, each as JSON text.
+    pub values: Vec<Bytes>,
+    /// The caller's idempotency key.
+    pub key: Option<IdempotencyKey>,
+    /// To whom the idempotency key belongs, and which lines of a file the values are.
+    pub guards: Option<Box<WriteGuards>>,
+    /// The proof that this node has checked the caller's permissions. Learners refuse the write if
+    /// those permissions were revoked since.
+    pub pass: Option<Pass>,
+    /// How long the gateway tries to get the write applied.
+    pub timeout: Duration,
+    /// Whether the caller waits for the outcome. Otherwise it gets the request id at once.
+    pub wait: bool,
+}
+
+impl Append {
+    fn to_operation(&self) -> Operation {
+        let Self { values, key, guards, pass, .. } = self.clone();
+        Operation::Write { key, guards, values }.with_pass(pass)
+    }
+}
+
+/// Where the task sends its reply to a write.
+pub type WriteReplySender = oneshot::Sender<Result<WriteReply, TooManyInFlight>>;
 
 /// The reply to the caller of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,6 +143,9 @@ pub enum TooManyInFlight {
     /// The values of the commands in flight take too much memory.
     #[error("{0} bytes are in flight; this request would exceed client.in_flight_bytes_max")]
     Bytes(usize),
+    /// A line of a stream has waited too long for other commands to finish.
+    #[error("the line has waited until its timeout for other writes to finish")]
+    Waited,
 }
 
 /// The error for a request id that this gateway has not issued yet.
@@ -193,7 +224,7 @@ struct OpenRequest {
 /// The caller that waits for a request's outcome.
 #[derive(Debug)]
 enum Waiter {
-    Write(oneshot::Sender<Result<WriteReply, TooManyInFlight>>),
+    Write(WriteReplySender),
     Cancel(oneshot::Sender<WriteResult>),
 }
 
@@ -222,6 +253,8 @@ struct Task {
     open_requests: BTreeMap<CommandId, OpenRequest>,
     /// Bytes that the values in `open_requests` take.
     open_request_bytes: usize,
+    /// The lines of streams that `gateway` cannot accept yet.
+    waiting_streams: WaitingStreams,
     /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
     /// an entry, while lookups are rare.
     recent_outcomes: VecDeque<(CommandId, WriteResult)>,
@@ -257,6 +290,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         pending_effects: Vec::new(),
         open_requests: BTreeMap::new(),
         open_request_bytes: 0,
+        waiting_streams: WaitingStreams::default(),
         recent_outcomes: VecDeque::new(),
         last_issued_id: None,
         reporting_learner: None,
@@ -302,6 +336,7 @@ impl Task {
             if self.gateway.deadline().is_some_and(|deadline| deadline <= now) {
                 self.gateway.tick(now, &mut self.pending_effects);
             }
+            self.submit_waiting_lines(now);
             self.gateway.flush(now, &mut self.pending_effects);
             if Break::of(&self.gateway) != self.published_cut_off {
                 self.published_cut_off = Break::of(&self.gateway);
@@ -369,7 +404,7 @@ impl Task {
                         | ToGateway::Leading { .. }
                         | ToGateway::Pages { .. } => None,
                     };
-                    if let ToGateway::Leading { ballot } = &message {
+                    if let ToGateway::Leading { ballot, .. } = &message {
                         self.shared.see_leader(*ballot);
                         let relay = gateway::Input::Detour(self.shared.peers.leader_by_detour());
                         self.gateway.step(now, relay, &mut self.pending_effects);
@@ -405,26 +440,19 @@ impl Task {
     fn on_call(&mut self, now: Instant, call: Call, pass: Option<Pass>) {
         match call {
             Call::WithPass(pass, call) => self.on_call(now, *call, Some(pass)),
-            Call::Send { values, key, timeout, wait, reply } => {
-                let write = Operation::Write { key, values: values.clone() }.with_pass(pass);
-                match self.submit(now, write, memory_bytes_of(&values), timeout) {
+            Call::Send { append, stream: Some(stream), reply } => {
+                self.on_line(now, stream, append, reply);
+            }
+            Call::Send { append, stream: None, reply } => {
+                let bytes = memory_bytes_of(&append.values);
+                match self.submit(now, append.to_operation(), bytes, append.timeout) {
                     Ok(id) => {
-                        // If the gateway currently refuses writes, keep the reply channel even
-                        // without `wait`, so that the caller receives the refusal.
-                        let waiter = if wait || self.gateway.refuses_writes() {
-                            Some(Waiter::Write(reply))
-                        } else {
-                            super::send_reply(reply, Ok(WriteReply { id, answer: None }));
-                            None
-                        };
-                        self.last_issued_id = Some(id);
-                        self.open_request_bytes += memory_bytes_of(&values);
-                        self.open_requests
-                            .insert(id, OpenRequest { waiter, values, submitted_at: now });
+                        self.open_append(now, id, append, self.gateway.refuses_writes(), reply)
                     }
                     Err(full) => super::send_reply(reply, Err(full)),
                 }
             }
+            Call::EndStream(stream) => self.on_stream_end(stream),
             Call::Keys { request, timeout, reply } => {
                 let change = Operation::Keys { request: request.clone() }.with_pass(pass);
                 match self.submit(now, change, request.len(), timeout) {
@@ -499,12 +527,38 @@ impl Task {
         bytes: usize,
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
-        let bytes_max = self.config.client.in_flight_bytes_max;
-        let is_full = self.open_request_bytes > 0 && self.open_request_bytes + bytes > bytes_max;
-        if is_full && !operation.is_renewal() && !self.gateway.refuses_writes() {
+        if self.lacks_memory_for(bytes) && !operation.is_renewal() && !self.gateway.refuses_writes()
+        {
             return Err(TooManyInFlight::Bytes(self.open_request_bytes));
         }
         Ok(self.gateway.accept(now, operation, now + timeout)?)
+    }
+
+    /// Returns whether a further request of `bytes` would exceed the memory limit.
+    fn lacks_memory_for(&self, bytes: usize) -> bool {
+        let bytes_max = self.config.client.in_flight_bytes_max;
+        self.open_request_bytes > 0 && self.open_request_bytes + bytes > bytes_max
+    }
+
+    /// Records that the gateway has taken `append` under `id`. If the write `is_refused`, even a
+    /// caller that does not wait receives the refusal.
+    fn open_append(
+        &mut self,
+        now: Instant,
+        id: CommandId,
+        Append { values, wait, .. }: Append,
+        is_refused: bool,
+        reply: WriteReplySender,
+    ) {
+        let waiter = if wait || is_refused {
+            Some(Waiter::Write(reply))
+        } else {
+            super::send_reply(reply, Ok(WriteReply { id, answer: None }));
+            None
+        };
+        self.last_issued_id = Some(id);
+        self.open_request_bytes += memory_bytes_of(&values);
+        self.open_requests.insert(id, OpenRequest { waiter, values, submitted_at: now });
     }
 
     fn perform_effects(&mut self) {

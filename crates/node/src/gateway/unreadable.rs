@@ -62,7 +62,8 @@ mod tests {
             });
             refusal.map(|refusal| (id, refusal))
         };
-        let write = Operation::Write { key: None, values: vec![Bytes::from_static(b"1")] };
+        let write =
+            Operation::Write { key: None, guards: None, values: vec![Bytes::from_static(b"1")] };
         assert_eq!(refused(write), None);
         let (id, refusal) = refused(Operation::Keys { request: Bytes::new() }).unwrap();
         let proposer = ProposerId(old);

@@ -17,10 +17,10 @@ const NOTICE_OVERHEAD_BYTES: usize = 160;
 /// A store result that is too long for any message is omitted. The gateway fetches it over HTTP.
 pub(super) fn push_split_to_fit(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {
     match outbound {
-        Outbound::Gateway(gateway, ToGateway::Notices { learner, notices })
+        Outbound::Gateway(gateway, ToGateway::Notices { learner, format, notices })
             if notices.iter().map(encoded_notice_bytes).sum::<usize>() > bytes_max =>
         {
-            let message = |notices| ToGateway::Notices { learner, notices };
+            let message = |notices| ToGateway::Notices { learner, format, notices };
             let parts = split_notices(notices, bytes_max).into_iter();
             sends.extend(parts.map(|part| Outbound::Gateway(gateway, message(part))));
         }
@@ -62,7 +62,7 @@ mod tests {
     use paxosd_core::paxos::message::{Envelope, Message};
     use paxosd_core::paxos::state_machine::Outcome;
     use paxosd_core::types::{
-        Ballot, CommandId, LearnerId, NodeId, Revision, Sequence, SessionId, Slot,
+        Ballot, CommandId, FormatVersion, LearnerId, NodeId, Revision, Sequence, SessionId, Slot,
     };
 
     use super::*;
@@ -74,7 +74,8 @@ mod tests {
         let node = NodeId::new(99).unwrap();
         let lengths = [vec![0; 2000], vec![30_000, 30_000, BYTES_MAX, 7]].concat();
         let notices = lengths.iter().map(|length| longest_notice(*length)).collect();
-        let message = ToGateway::Notices { learner: LearnerId(node), notices };
+        let message =
+            ToGateway::Notices { learner: LearnerId(node), format: FormatVersion::NEWEST, notices };
 
         let mut sends = Vec::new();
         push_split_to_fit(Outbound::Gateway(node, message), BYTES_MAX, &mut sends);

@@ -242,6 +242,7 @@ impl LearnerHost {
                 | Arrival::Readable(..)
                 | Arrival::FormatReply(..)
                 | Arrival::Submit { .. }
+                | Arrival::Line { .. }
                 | Arrival::Request { .. }
                 | Arrival::Cancel { .. }
                 | Arrival::ChangeMembers(_)

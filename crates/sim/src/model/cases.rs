@@ -3,8 +3,8 @@
 use paxosd_core::types::planted::Bug;
 
 use super::{
-    addresses, archive, backlogs, compactions, directed, files, journals, lags, renewals, repairs,
-    restores, rollbacks, stalls, terms, upgrades, users,
+    addresses, appends, archive, backlogs, compactions, directed, files, journals, lags, renewals,
+    repairs, restores, rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::{
     a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
@@ -27,6 +27,20 @@ pub struct Case {
 
 /// All cases.
 pub const CASES: &[Case] = &[
+    Case { bug: Bug::IgnorePreviousLine, play: appends::a_line_waits_for_a_lost_line_before_it },
+    Case {
+        bug: Bug::PipelineLinesBeforeFormat,
+        play: appends::a_line_waits_for_a_lost_line_before_it,
+    },
+    Case {
+        bug: Bug::ContinueFailedStream,
+        play: appends::a_stream_ends_with_its_first_failed_line,
+    },
+    Case { bug: Bug::GuardsBeforeFormat, play: appends::guards_wait_for_their_format },
+    Case { bug: Bug::ShareKeys, play: appends::an_idempotency_key_belongs_to_its_caller },
+    Case { bug: Bug::MissUnownedKey, play: appends::a_retry_across_the_upgrade_is_recognised },
+    Case { bug: Bug::AppendFileAgain, play: appends::a_file_outlasts_the_keys_of_its_lines },
+    Case { bug: Bug::ForgetFiles, play: appends::a_file_outlasts_the_keys_of_its_lines },
     Case { bug: Bug::SignatureBeforeFormat, play: upgrades::authors_wait_for_their_format },
     Case { bug: Bug::TimeBeforeFormat, play: upgrades::authors_wait_for_their_format },
     Case {

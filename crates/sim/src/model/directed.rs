@@ -647,7 +647,7 @@ fn manual_ballot(round: u64) -> Ballot {
 fn value(text: &str, bytes: usize) -> Batch {
     let id = CommandId { session: SessionId(Uuid::from_u128(1 << 32)), sequence: Sequence(1) };
     let value = Bytes::from(format!("{text:bytes$}"));
-    let operation = Operation::Write { key: None, values: vec![value] };
+    let operation = Operation::Write { key: None, guards: None, values: vec![value] };
     Batch::of(&[Command { id, lowest_open: Sequence(1), origin: ground::gateway(), operation }])
 }
 

@@ -165,7 +165,8 @@ pub(super) fn command(life: u64, ballot: Ballot, slot: Slot) -> (u64, Submission
     let length = usize::try_from(order * 32 + writer).unwrap_or(usize::MAX);
     let session = SessionId(Uuid::from_u128(u128::from(writer)));
     let id = CommandId { session, sequence: Sequence(order) };
-    let operation = Operation::Write { key: None, values: vec![Bytes::from(vec![b'x'; length])] };
+    let operation =
+        Operation::Write { key: None, guards: None, values: vec![Bytes::from(vec![b'x'; length])] };
     let command = Command { id, lowest_open: Sequence(1), origin: gateway(), operation };
     (order, Submission { id, command: command.to_bytes() })
 }

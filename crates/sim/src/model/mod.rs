@@ -15,6 +15,7 @@
 
 mod acceptor;
 mod addresses;
+mod appends;
 mod archive;
 mod backlogs;
 mod cases;

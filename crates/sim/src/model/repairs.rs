@@ -102,6 +102,7 @@ pub(super) fn a_value_is_never_taken_for_a_batch() {
     for round in 0..40 {
         three.write_both(&Operation::Write {
             key: None,
+            guards: None,
             values: vec![piece.repeat(1 + round % 8).into()],
         });
         three.start(first);
@@ -435,7 +436,11 @@ fn arrival(from: NodeId, message: ToLearner) -> Arrival {
 }
 
 fn value(letter: &str) -> Operation {
-    Operation::Write { key: None, values: vec![Bytes::from(format!("\"{}\"", letter.repeat(200)))] }
+    Operation::Write {
+        key: None,
+        guards: None,
+        values: vec![Bytes::from(format!("\"{}\"", letter.repeat(200)))],
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use paxosd_core::paxos::gateway::{Effect, Gateway, GatewayConfig, GatewaySetting
 use paxosd_core::paxos::message::{Envelope, Message, Notice, Outbound, ToGateway, ToProposer};
 use paxosd_core::paxos::proposer::{self, Proposer};
 use paxosd_core::paxos::state_machine::{Delivery, Outcome, StateMachine};
-use paxosd_core::types::Instant;
+use paxosd_core::types::{FormatVersion, Instant};
 
 use super::directed::ballot;
 use super::ground;
@@ -89,7 +89,10 @@ impl Small {
         let gateway = Gateway::new(config, now, [0; 32]).with_tags();
         let log = StateMachine::new(ground::epoch().limits);
         let mut small = Self { now, gateway, proposer: born(0, 1), log };
-        small.tell(ToGateway::Leading { ballot: ballot(1) }, &mut Vec::new());
+        small.tell(
+            ToGateway::Leading { ballot: ballot(1), format: FormatVersion::FIRST },
+            &mut Vec::new(),
+        );
         small
     }
 
@@ -145,7 +148,14 @@ impl Small {
         let notice =
             |Delivery { id, outcome, .. }| Notice { id, outcome, slot, ballot, keys: "".into() };
         let notices = delivered.deliveries.into_iter().map(notice).collect();
-        self.tell(ToGateway::Notices { learner: ground::learner(), notices }, out);
+        self.tell(
+            ToGateway::Notices {
+                learner: ground::learner(),
+                notices,
+                format: FormatVersion::FIRST,
+            },
+            out,
+        );
     }
 
     /// Sends the gateway a message, through its encoding.

@@ -229,7 +229,7 @@ impl World {
             let operation = if self.rng.random() {
                 Operation::Keys { request }
             } else {
-                Operation::Write { key: None, values: vec![Bytes::from_static(b"1")] }
+                Operation::Write { key: None, guards: None, values: vec![Bytes::from_static(b"1")] }
             };
             self.choose(operation.with_pass(pass))
                 == Some(Outcome::KeysRefused(Refusal::NotAdmitted))

@@ -47,7 +47,7 @@ pub(crate) fn label(cast: &Cast, focus: &Focus, message: &Message) -> String {
         Message::Gateway(ToGateway::Abandoned { ids: names, .. }) => {
             format!("Abandoned: {}", operations(cast, names.iter().copied()))
         }
-        Message::Gateway(ToGateway::Leading { ballot }) => {
+        Message::Gateway(ToGateway::Leading { ballot, .. }) => {
             format!("I lead with {}", cast.ballot(*ballot))
         }
         Message::Gateway(ToGateway::Pages { .. }) => "The values are…".to_owned(),

@@ -3,6 +3,7 @@
 mod audit;
 mod certificates;
 mod file;
+mod idempotency;
 mod passwords;
 mod prefixes;
 mod queries;

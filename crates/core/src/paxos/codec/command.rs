@@ -25,6 +25,10 @@
 //! | 7 | `Skip` | the next index (8) |
 //! | 8 | `Keys` | the encoded request to the key-value store, and its signature if it has one |
 //! | 10 | `RecordFile` | the first epoch's digest (8), the record's number (8), the listing |
+//! | 13 | `Write` with guards | as for code 2, the owner (8), flags (1), and the flagged fields |
+//!
+//! The flagged fields of code 13 are the idempotency key (16), the sequence number of the previous
+//! line (8), and the key of a file (16) with the first and the last line number (8 each).
 
 use std::ops::Range;
 
@@ -37,8 +41,8 @@ use super::record::{
 };
 use crate::kv::Extras;
 use crate::types::{
-    Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, NodeId, Operation,
-    Pass, Sequence, SessionId,
+    Batch, Command, CommandId, Epoch, FileLines, FormatVersion, IdempotencyKey, Index, KeyOwner,
+    NodeId, Operation, Pass, Sequence, SessionId, WriteGuards,
 };
 
 /// The bytes are not a valid command or batch.
@@ -73,7 +77,7 @@ pub(super) const COMMAND_HEADER_BYTES: usize = 24 + 8 + 1;
 
 /// A typical upper bound for the size of a command without its values. A buffer of this size rarely
 /// needs to grow.
-const TYPICAL_COMMAND_BYTES: usize = 64;
+const TYPICAL_COMMAND_BYTES: usize = 64 + GUARDS_BYTES_MAX;
 
 // Operation codes. The module's documentation describes their fields.
 /// Opens a session.
@@ -101,6 +105,16 @@ const RECORD_FILE: u8 = 10;
 pub(super) const PASS_PREFIX_CODE: u8 = 11;
 /// Ends the current epoch, and includes the next epoch's table of machines and addresses.
 const SEAL_WITH_MACHINES: u8 = 12;
+/// Appends values to the list of values, with guards.
+const WRITE_WITH_GUARDS: u8 = 13;
+
+// The flags of a write with guards, one for each of its optional fields.
+const HAS_KEY: u8 = 1;
+const HAS_PREVIOUS_LINE: u8 = 2;
+const HAS_FILE_LINES: u8 = 4;
+
+/// The most bytes that its guards add to an encoded write.
+pub const GUARDS_BYTES_MAX: usize = 8 + 1 + 8 + 32;
 
 /// The size of an encoded [`Pass`], which identifies the authenticated caller before an operation:
 /// the code [`PASS_PREFIX_CODE`], and the user's number or 0.
@@ -128,7 +142,7 @@ const TIMESTAMP_BYTES: usize = 6;
 pub(in crate::paxos) fn needs_timestamp(command: &[u8]) -> bool {
     match operation_of(command) {
         Some([KEYS, request_code, ..]) => *request_code != RENEW_REQUEST_CODE,
-        Some([WRITE | WRITE_WITH_KEY, ..]) => true,
+        Some([WRITE | WRITE_WITH_KEY | WRITE_WITH_GUARDS, ..]) => true,
         Some(_) | None => false,
     }
 }
@@ -148,6 +162,9 @@ pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
 
 /// Returns the format version that a binary needs to read an encoded command from a gateway.
 pub(in crate::paxos) fn format_of(command: &[u8]) -> FormatVersion {
+    if let Some([WRITE_WITH_GUARDS, ..]) = operation_of(command) {
+        return FormatVersion::GUARDS;
+    }
     match command.get(COMMAND_HEADER_BYTES) {
         Some(&KEYS) => FormatVersion::KEYS,
         Some(&PASS_PREFIX_CODE) => FormatVersion::USERS,
@@ -185,12 +202,12 @@ impl Command {
         let pass = take_pass(&mut bytes)?;
         let operation = match take_u8(&mut bytes)? {
             OPEN => Operation::Open,
-            WRITE => Operation::Write { key: None, values: take_values(&mut bytes)? },
+            WRITE => Operation::Write { key: None, guards: None, values: take_values(&mut bytes)? },
             WRITE_WITH_KEY => {
-                ensure_length(&bytes, 16)?;
-                let key = Some(IdempotencyKey(bytes.get_u128_le()));
-                Operation::Write { key, values: take_values(&mut bytes)? }
+                let key = Some(take_key(&mut bytes)?);
+                Operation::Write { key, guards: None, values: take_values(&mut bytes)? }
             }
+            WRITE_WITH_GUARDS => take_guarded_write(&mut bytes)?,
             CANCEL => Operation::Cancel { target: take_command_id(&mut bytes)? },
             RAISE_FORMAT => {
                 ensure_length(&bytes, 4)?;
@@ -366,7 +383,7 @@ impl Encoded<'_> {
     #[must_use]
     pub fn value_count(&self) -> u64 {
         let count = match self.operation() {
-            Some([WRITE, rest @ ..]) => rest.first_chunk(),
+            Some([WRITE | WRITE_WITH_GUARDS, rest @ ..]) => rest.first_chunk(),
             Some([WRITE_WITH_KEY, rest @ ..]) => rest.get(16..).and_then(<[u8]>::first_chunk),
             Some(_) | None => None,
         };
@@ -448,7 +465,7 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
             put_operation(out, operation);
         }
         Operation::Open => out.put_u8(OPEN),
-        Operation::Write { key, values } => {
+        Operation::Write { key, guards: None, values } => {
             match key {
                 None => out.put_u8(WRITE),
                 Some(key) => {
@@ -456,11 +473,12 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
                     out.put_u128_le(key.0);
                 }
             }
-            put_length(out, values.len());
-            for value in values {
-                put_length(out, value.len());
-                out.put_slice(value);
-            }
+            put_values(out, values);
+        }
+        Operation::Write { key, guards: Some(guards), values } => {
+            out.put_u8(WRITE_WITH_GUARDS);
+            put_values(out, values);
+            put_guards(out, *key, guards);
         }
         Operation::Cancel { target } => {
             out.put_u8(CANCEL);
@@ -493,6 +511,58 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
     }
 }
 
+fn put_values(out: &mut BytesMut, values: &[Bytes]) {
+    put_length(out, values.len());
+    for value in values {
+        put_length(out, value.len());
+        out.put_slice(value);
+    }
+}
+
+fn put_guards(out: &mut BytesMut, key: Option<IdempotencyKey>, guards: &WriteGuards) {
+    let WriteGuards { owner, after, lines } = *guards;
+    out.put_u64_le(owner.0);
+    out.put_u8(
+        key.map_or(0, |_| HAS_KEY)
+            | after.map_or(0, |_| HAS_PREVIOUS_LINE)
+            | lines.map_or(0, |_| HAS_FILE_LINES),
+    );
+    if let Some(key) = key {
+        out.put_u128_le(key.0);
+    }
+    if let Some(after) = after {
+        out.put_u64_le(after.0);
+    }
+    if let Some(FileLines { file, first, last }) = lines {
+        out.put_u128_le(file.0);
+        out.put_u64_le(first);
+        out.put_u64_le(last);
+    }
+}
+
+fn take_guarded_write(bytes: &mut Bytes) -> Result<Operation, DecodeError> {
+    let values = take_values(bytes)?;
+    let mut guards = WriteGuards { owner: KeyOwner(take_u64(bytes)?), ..WriteGuards::default() };
+    let flags = take_u8(bytes)?;
+    if flags & !(HAS_KEY | HAS_PREVIOUS_LINE | HAS_FILE_LINES) != 0 {
+        return Err(DecodeError::Operation(WRITE_WITH_GUARDS));
+    }
+    let key = if flags & HAS_KEY == 0 { None } else { Some(take_key(bytes)?) };
+    if flags & HAS_PREVIOUS_LINE != 0 {
+        guards.after = Some(Sequence(take_u64(bytes)?));
+    }
+    if flags & HAS_FILE_LINES != 0 {
+        let file = take_key(bytes)?;
+        guards.lines = Some(FileLines { file, first: take_u64(bytes)?, last: take_u64(bytes)? });
+    }
+    Ok(Operation::Write { key, guards: Some(Box::new(guards)), values })
+}
+
+fn take_key(bytes: &mut Bytes) -> Result<IdempotencyKey, DecodeError> {
+    ensure_length(bytes, 16)?;
+    Ok(IdempotencyKey(bytes.get_u128_le()))
+}
+
 /// Decodes the proof of the caller's permissions, if one precedes the operation. Only writes and
 /// requests to the key-value store can have such a proof.
 fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
@@ -501,7 +571,7 @@ fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
     }
     bytes.advance(1);
     let number = take_u64(bytes)?;
-    if !matches!(bytes.first(), Some(&(WRITE | WRITE_WITH_KEY | KEYS)) | None) {
+    if !matches!(bytes.first(), Some(&(WRITE | WRITE_WITH_KEY | WRITE_WITH_GUARDS | KEYS)) | None) {
         return Err(DecodeError::Operation(PASS_PREFIX_CODE));
     }
     Ok(Some(if number == 0 { Pass::File } else { Pass::User(number) }))
@@ -613,8 +683,34 @@ mod tests {
             origin: NodeId::new(9).unwrap(),
             operation: Operation::Write {
                 key: key.map(IdempotencyKey),
+                guards: None,
                 values: values.into_iter().map(Bytes::from).collect(),
             },
+        }
+    }
+
+    #[test]
+    fn guards_read_back_and_need_format_12() {
+        let lines = FileLines { file: IdempotencyKey(5), first: 6, last: 7 };
+        for (key, after, lines, pass) in [
+            (None, None, None, None),
+            (Some(1), None, None, Some(Pass::User(2))),
+            (None, Some(Sequence(3)), None, None),
+            (Some(1), Some(Sequence(3)), Some(lines), Some(Pass::File)),
+        ] {
+            let mut command = write(4, key, vec![b"1".to_vec(), b"22".to_vec()]);
+            command.operation = command.operation.with_pass(pass);
+            let unguarded_bytes = command.to_bytes().len();
+            let guards = WriteGuards { owner: KeyOwner(9), after, lines };
+            *command.operation.guards_mut().unwrap() = Some(Box::new(guards));
+
+            let bytes = command.to_bytes();
+            assert_eq!(Command::decode(bytes.clone()).as_ref(), Ok(&command));
+            assert!(bytes.len() <= unguarded_bytes + GUARDS_BYTES_MAX);
+            assert!(needs_timestamp(&bytes));
+            let batch = Batch::of(&[command]);
+            assert_eq!([format_of(&bytes), batch.format()], [FormatVersion::GUARDS; 2]);
+            assert_eq!(batch.encoded().next().unwrap().value_count(), 2);
         }
     }
 

@@ -10,11 +10,14 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::types::{
-    FormatVersion, IdempotencyKey, Index, NodeId, Revision, Sequence, SessionId, Slot, ValueDigest,
+    FormatVersion, IdempotencyKey, Index, KeyOwner, NodeId, Revision, Sequence, SessionId, Slot,
+    ValueDigest,
 };
 
 use crate::kv::{Receipt, Refusal, Store};
-use crate::paxos::state_machine::{Gap, Gaps, IdempotencyKeyUse, LastUse, Outcome, Session};
+use crate::paxos::state_machine::{
+    FileId, FileProgress, Gap, Gaps, IdempotencyKeyUse, LastUse, Outcome, Session,
+};
 
 /// The head of a learner's checkpoint: everything except the keys. The pieces of the keys follow as
 /// field 6, and a digest of all earlier bytes as field 7. `log_file/checkpoint.rs` writes and reads
@@ -143,6 +146,9 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// imported versions then have an unknown author, and nothing else changes.
     #[prost(uint64, tag = "17")]
     pub(in crate::paxos) imported_through: u64,
+    /// How far the most recent files were appended. From format version 12 on.
+    #[prost(message, repeated, tag = "18")]
+    pub(in crate::paxos) files: Vec<FileProgressBytes>,
 }
 
 /// The key-value store, as binaries of format version 5 wrote it.
@@ -234,7 +240,7 @@ struct CommandOutcomeBytes {
     #[prost(uint32, tag = "2")]
     kind: u32,
     /// Depends on `kind`: the index of the first appended value, the store's revision before the
-    /// command, or the code of a refusal.
+    /// command, the code of a refusal, or the last appended line of a file.
     #[prost(uint64, tag = "3")]
     first: u64,
     /// Depends on `kind`: the index of the last appended value, or the store's revision after the
@@ -259,6 +265,22 @@ pub(in crate::paxos) struct IdempotencyKeyBytes {
     /// That counter counts the values that transactions have appended. From format version 9 on.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) txn_values: u64,
+    /// The caller to whom the key belongs, or 0 if that is unknown. From format version 12 on.
+    #[prost(fixed64, tag = "6")]
+    owner: u64,
+}
+
+/// The stored progress of a file whose lines are appended to the list of values.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(in crate::paxos) struct FileProgressBytes {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(fixed64, tag = "2")]
+    owner: u64,
+    #[prost(uint64, tag = "3")]
+    last_line: u64,
+    #[prost(uint64, tag = "4")]
+    advanced_at: u64,
 }
 
 /// A range of skipped indices in the list of values.
@@ -294,6 +316,8 @@ const OUTCOME_KEYS: u32 = 10;
 const OUTCOME_KEYS_REFUSED: u32 = 11;
 /// The command tried to cancel a key-value request, but that request was already applied.
 const OUTCOME_TARGET_KEYS: u32 = 12;
+/// The command had lines of a file that was already past them.
+const OUTCOME_ALREADY_SENT: u32 = 13;
 
 pub(in crate::paxos) fn encode_session(id: SessionId, session: &Session) -> SessionBytes {
     SessionBytes {
@@ -327,6 +351,9 @@ fn encode_outcome(sequence: Sequence, outcome: Outcome) -> CommandOutcomeBytes {
         Outcome::Applied { first, last } => (OUTCOME_APPLIED, first, last),
         Outcome::Repeated { first, last } => (OUTCOME_REPEATED, first, last),
         Outcome::KeyReused => (OUTCOME_KEY_REUSED, Index::ZERO, Index::ZERO),
+        Outcome::AlreadySent { last_line } => {
+            (OUTCOME_ALREADY_SENT, Index::new(last_line), Index::ZERO)
+        }
         Outcome::Keys { before, after } => {
             (OUTCOME_KEYS, revision_as_index(before), revision_as_index(after))
         }
@@ -337,11 +364,13 @@ fn encode_outcome(sequence: Sequence, outcome: Outcome) -> CommandOutcomeBytes {
             (OUTCOME_TARGET_KEYS, revision_as_index(before), revision_as_index(after))
         }
         Outcome::NotApplied => (OUTCOME_NOT_APPLIED, Index::ZERO, Index::ZERO),
-        // A session stores only the outcomes of delivered commands, so `Pending`, `Unknown` and
-        // `Forgotten` never occur here.
-        Outcome::Refused | Outcome::Pending | Outcome::Unknown | Outcome::Forgotten => {
-            (OUTCOME_REFUSED, Index::ZERO, Index::ZERO)
-        }
+        // A session stores only the final outcomes of delivered commands, so all but `Refused`
+        // never occur here.
+        Outcome::Refused
+        | Outcome::OutOfOrder
+        | Outcome::Pending
+        | Outcome::Unknown
+        | Outcome::Forgotten => (OUTCOME_REFUSED, Index::ZERO, Index::ZERO),
         Outcome::Opened => (OUTCOME_OPENED, Index::ZERO, Index::ZERO),
         Outcome::TargetApplied { first, last } => (OUTCOME_TARGET_APPLIED, first, last),
         Outcome::TargetNotApplied => (OUTCOME_TARGET_NOT_APPLIED, Index::ZERO, Index::ZERO),
@@ -396,6 +425,7 @@ fn decode_outcome(bytes: CommandOutcomeBytes) -> Option<Outcome> {
         OUTCOME_APPLIED => Outcome::Applied { first, last },
         OUTCOME_REPEATED => Outcome::Repeated { first, last },
         OUTCOME_KEY_REUSED => Outcome::KeyReused,
+        OUTCOME_ALREADY_SENT => Outcome::AlreadySent { last_line: bytes.first },
         OUTCOME_NOT_APPLIED => Outcome::NotApplied,
         OUTCOME_REFUSED => Outcome::Refused,
         OUTCOME_OPENED => Outcome::Opened,
@@ -416,6 +446,7 @@ pub(in crate::paxos) fn decode_gap(bytes: &GapBytes) -> Gap {
 
 pub(in crate::paxos) fn encode_idempotency_key(
     key: IdempotencyKey,
+    owner: KeyOwner,
     used: &IdempotencyKeyUse,
     txn_values: u64,
 ) -> IdempotencyKeyBytes {
@@ -425,17 +456,34 @@ pub(in crate::paxos) fn encode_idempotency_key(
         first: used.first.get(),
         last: used.last.get(),
         txn_values,
+        owner: owner.0,
     }
 }
 
 pub(in crate::paxos) fn decode_idempotency_key(
     bytes: &IdempotencyKeyBytes,
-) -> Option<(IdempotencyKey, IdempotencyKeyUse)> {
+) -> Option<(IdempotencyKey, KeyOwner, IdempotencyKeyUse)> {
     let key = IdempotencyKey(u128::from_le_bytes(bytes.key.as_ref().try_into().ok()?));
     let digest = ValueDigest(u128::from_le_bytes(bytes.digest.as_ref().try_into().ok()?));
     let first = Index::new(bytes.first);
     let last = Index::new(bytes.last);
-    Some((key, IdempotencyKeyUse { digest, first, last }))
+    Some((key, KeyOwner(bytes.owner), IdempotencyKeyUse { digest, first, last }))
+}
+
+pub(in crate::paxos) fn encode_file((id, progress): (FileId, FileProgress)) -> FileProgressBytes {
+    FileProgressBytes {
+        key: Bytes::copy_from_slice(&id.key.0.to_le_bytes()),
+        owner: id.owner.0,
+        last_line: progress.last_line,
+        advanced_at: progress.advanced_at.get(),
+    }
+}
+
+pub(in crate::paxos) fn decode_file(bytes: &FileProgressBytes) -> Option<(FileId, FileProgress)> {
+    let key = IdempotencyKey(u128::from_le_bytes(bytes.key.as_ref().try_into().ok()?));
+    let advanced_at = Index::new(bytes.advanced_at);
+    let progress = FileProgress { last_line: bytes.last_line, advanced_at };
+    Some((FileId { key, owner: KeyOwner(bytes.owner) }, progress))
 }
 
 #[cfg(test)]

@@ -80,6 +80,7 @@ impl Gateway {
             self.record_overload_if_held(now, first);
             let reason = Some(RejectReason::Busy);
             self.finish_with_result(
+                now,
                 first,
                 WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) },
                 out,

@@ -9,13 +9,15 @@
 //!
 //! `silence` decides when the gateway is cut off from every leader, and `rollback` what it does
 //! when its virtual machine is reverted to a snapshot. `retries` has the timers, and `held` the
-//! flow control.
+//! flow control. `sessions` replaces the session, and `streams` keeps the lines of a stream in order.
 
 mod held;
 mod interface;
 mod retries;
 mod rollback;
+mod sessions;
 mod silence;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +38,8 @@ pub use self::interface::{
     Effect, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError, Input, WriteResult,
 };
 use self::silence::LeaderSilence;
+use self::streams::Stream;
+pub use self::streams::StreamId;
 use super::event::Event;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
 use super::state_machine::Outcome;
@@ -72,6 +76,8 @@ struct OpenCommand {
     operation: Operation,
     /// Who waits for the outcome: a caller, or the gateway itself.
     purpose: CommandPurpose,
+    /// The stream whose line the command is, until its caller has a result.
+    stream: Option<StreamId>,
     /// The attempts that were not refused, each as proposer and message number. Any of them may
     /// have been proposed, so the command is certainly not applied only while this set is empty. At
     /// [`TRACKED_ATTEMPTS_MAX`] the set is frozen, because further attempts are no longer tracked.
@@ -125,6 +131,8 @@ pub struct Gateway {
     next_message_number: u64,
     /// The leader's epoch, once a leader has announced itself.
     epoch: Option<EpochId>,
+    /// The highest format version that is known to be in force.
+    format: FormatVersion,
     /// All proposers, from the configuration and gossip.
     proposers: BTreeSet<ProposerId>,
     /// The nodes to which a link is up.
@@ -135,6 +143,8 @@ pub struct Gateway {
     proposer_round_robin: usize,
     /// All commands without a known outcome.
     open_commands: BTreeMap<Sequence, OpenCommand>,
+    /// The streams that have open lines, or may get further lines.
+    streams: BTreeMap<StreamId, Stream>,
     /// Commands to send at the next flush.
     unsent_commands: BTreeSet<Sequence>,
     /// Writes that were never sent, and wait for capacity in the flow-control window.
@@ -183,11 +193,13 @@ impl Gateway {
             takes_sequences_from_clock: false,
             next_message_number: 1,
             epoch: None,
+            format: FormatVersion::FIRST,
             proposers: BTreeSet::new(),
             links_up: BTreeSet::new(),
             leader_ballot: None,
             proposer_round_robin: 0,
             open_commands: BTreeMap::new(),
+            streams: BTreeMap::new(),
             unsent_commands: BTreeSet::new(),
             held_writes: BTreeSet::new(),
             window: Window::default(),
@@ -217,7 +229,7 @@ impl Gateway {
         key: Option<IdempotencyKey>,
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
-        self.accept(now, Operation::Write { key, values }, deadline)
+        self.accept(now, Operation::Write { key, guards: None, values }, deadline)
     }
 
     /// Accepts an encoded request to the key-value store from a caller that waits until `deadline`.
@@ -393,7 +405,7 @@ impl Gateway {
     }
 
     /// Encodes a command for sending. Returns `None` if the command must wait for its session to
-    /// open, or for capacity in the flow-control window.
+    /// open, for capacity in the flow-control window, or for an earlier line of its stream.
     fn command_to_send(
         &mut self,
         now: Instant,
@@ -416,7 +428,7 @@ impl Gateway {
         let request = self.open_commands.get(&sequence)?;
         let id = CommandId { session: request.session, sequence };
         let origin = self.config.me;
-        let operation = request.operation.clone();
+        let operation = self.operation_to_send(sequence)?;
         let command = Command { id, lowest_open, origin, operation }.to_bytes();
         Some(Submission { id, command })
     }
@@ -466,7 +478,11 @@ impl Gateway {
         out: &mut Vec<Effect>,
     ) {
         match message {
-            ToGateway::Notices { notices, .. } => {
+            ToGateway::Notices { notices, format, .. } => {
+                // Only a learner of this gateway's cluster knows its current session.
+                if notices.iter().any(|notice| notice.id.session == self.session) {
+                    self.format = self.format.max(format);
+                }
                 // Notices for the same slot arrive together. Report them as one event.
                 let mut reported_slot = None;
                 for notice in notices {
@@ -492,7 +508,7 @@ impl Gateway {
                     if is_not_leader {
                         self.retry_soon(now, id.sequence);
                     } else if is_permanent_refusal(&reason) {
-                        self.fail_without_retry(id.sequence, reason.clone(), out);
+                        self.fail_without_retry(now, id.sequence, reason.clone(), out);
                     }
                 }
             }
@@ -509,10 +525,10 @@ impl Gateway {
                     self.retry_soon(now, id.sequence);
                 }
             }
-            ToGateway::Leading { ballot } => {
+            ToGateway::Leading { ballot, format } => {
                 // Accept the announcement only from the proposer that owns the ballot.
                 if ballot.proposer.node() == from {
-                    self.epoch = epoch;
+                    self.record_cluster(epoch, format);
                     self.on_heartbeat(now, from);
                     self.on_leading(ballot);
                 }
@@ -520,6 +536,15 @@ impl Gateway {
             // Replies to reads are passed to their callers outside this state machine.
             ToGateway::Pages { .. } => {}
         }
+    }
+
+    /// Records the leader's `epoch` and `format` version. A cluster that was formed anew can have a
+    /// lower version than the one before it.
+    fn record_cluster(&mut self, epoch: Option<EpochId>, format: FormatVersion) {
+        let epochs = self.epoch.zip(epoch);
+        let is_other_cluster = epochs.is_some_and(|(ours, theirs)| !ours.shares_cluster(&theirs));
+        self.format = if is_other_cluster { format } else { self.format.max(format) };
+        self.epoch = epoch;
     }
 
     /// Handles a proposer's announcement that it leads with `ballot`.
@@ -558,6 +583,7 @@ impl Gateway {
     /// nothing while another attempt is outstanding, because that attempt may still be chosen.
     fn fail_without_retry(
         &mut self,
+        now: Instant,
         sequence: Sequence,
         reason: RejectReason,
         out: &mut Vec<Effect>,
@@ -568,6 +594,7 @@ impl Gateway {
         {
             let reason = Some(reason);
             self.finish_with_result(
+                now,
                 sequence,
                 WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) },
                 out,
@@ -625,6 +652,10 @@ impl Gateway {
                 self.recover_from_vm_rollback(now, out);
                 return false;
             }
+            Outcome::OutOfOrder => {
+                self.on_out_of_order(sequence, notice.slot);
+                return false;
+            }
             Outcome::Opened => {
                 self.session_state = SessionState::Open;
                 self.remove_command(sequence);
@@ -635,6 +666,7 @@ impl Gateway {
             Outcome::Applied { .. }
             | Outcome::Repeated { .. }
             | Outcome::KeyReused
+            | Outcome::AlreadySent { .. }
             | Outcome::Keys { .. }
             | Outcome::KeysRefused(_)
             | Outcome::NotApplied
@@ -652,46 +684,20 @@ impl Gateway {
             // `unknown`.
             self.remove_command(sequence);
             self.finish_with_result(
+                now,
                 unknown,
                 WriteResult::from_notice(notice.outcome.of_target(), notice),
                 out,
             );
             return false;
         }
-        self.finish_with_result(sequence, WriteResult::from_notice(notice.outcome, notice), out);
+        self.finish_with_result(
+            now,
+            sequence,
+            WriteResult::from_notice(notice.outcome, notice),
+            out,
+        );
         true
-    }
-
-    /// Handles a command that was refused because the learners have forgotten its session.
-    ///
-    /// If the refused attempt was the only one, the command is sent again in a new session.
-    /// Otherwise an earlier attempt may have been applied before the eviction, and its outcome is
-    /// lost.
-    fn on_session_evicted(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
-        let Some(request) = self.open_commands.get(&sequence) else { return };
-        // Several commands can report the same eviction. Only the first one opens a new session.
-        if request.session == self.session {
-            out.push(Effect::Event(Event::SessionEvicted));
-            self.open_next_session(now);
-        }
-        let session = self.session;
-        let Some(request) = self.open_commands.get_mut(&sequence) else { return };
-        let is_idempotent = matches!(request.operation, Operation::Cancel { .. });
-        let was_only_attempt =
-            request.outstanding_attempts.len() <= 1 || planted(Bug::RenameInDoubt);
-        if !was_only_attempt && !is_idempotent {
-            self.finish_with_result(sequence, WriteResult::of(Outcome::Forgotten), out);
-            return;
-        }
-        if request.purpose == CommandPurpose::Unknown {
-            // The only attempt was refused, and the gateway no longer sends the command. So it was
-            // certainly not applied.
-            self.finish_with_result(sequence, WriteResult::of(Outcome::NotApplied), out);
-            return;
-        }
-        request.session = session;
-        request.outstanding_attempts.clear();
-        self.unsent_commands.insert(sequence);
     }
 
     /// Returns a result to a caller whose deadline has passed. The result is "not applied" if no
@@ -709,7 +715,7 @@ impl Gateway {
         );
         if request.outstanding_attempts.is_empty() || planted(Bug::DenyInDoubt) {
             let result = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
-            self.finish_with_result(sequence, result, out);
+            self.finish_with_result(now, sequence, result, out);
             return;
         }
         let target = CommandId { session: request.session, sequence };
@@ -722,6 +728,7 @@ impl Gateway {
             return;
         }
         request.purpose = CommandPurpose::Unknown;
+        let stream = request.stream.take();
         // The command's bytes may still be in flight, and the cancellation queues behind them. So
         // the cancellation takes over those bytes in the flow-control window.
         let share = request.window_share.take();
@@ -731,39 +738,8 @@ impl Gateway {
         self.open_commands
             .entry(cancellation.sequence)
             .and_modify(|request| request.window_share = share);
-    }
-
-    /// Begins to open a new session, after the learners have evicted the current one.
-    fn open_next_session(&mut self, now: Instant) {
-        self.session = self.session.successor();
-        self.session_state = SessionState::Opening;
-        self.session_open_backoff = Backoff::default();
-        self.add_command_with_sequence(
-            now,
-            OPEN_SESSION_SEQUENCE,
-            Operation::Open,
-            CommandPurpose::OpenSession,
-        );
-    }
-
-    /// Switches to a new session id, if an attempt to open the current one may still be chosen.
-    ///
-    /// The command that opens a session must not be sent twice. A late copy could be chosen after
-    /// the session was evicted. It would reopen the session without its outcomes, so late copies of
-    /// its commands could be applied a second time. The switch is safe, because no other command
-    /// has been sent in the replaced session yet.
-    fn renew_session(&mut self) {
-        let Some(opening) = self.open_commands.get_mut(&OPEN_SESSION_SEQUENCE) else { return };
-        // All attempts so far were refused, so the same id can be used again.
-        if opening.outstanding_attempts.is_empty() || planted(Bug::ReopenSession) {
-            return;
-        }
-        opening.outstanding_attempts.clear();
-        self.session_open_backoff.grow();
-        let former = self.session;
-        self.session = former.successor();
-        for request in self.open_commands.values_mut().filter(|request| request.session == former) {
-            request.session = self.session;
+        if let Some(stream) = stream {
+            self.on_line_done(now, stream, sequence, Outcome::Unknown, out);
         }
     }
 
@@ -792,6 +768,7 @@ impl Gateway {
             session: self.session,
             operation,
             purpose,
+            stream: None,
             outstanding_attempts: BTreeSet::new(),
             payload_bytes: bytes,
             window_share: None,
@@ -811,13 +788,18 @@ impl Gateway {
     /// Closes a command, and returns `answer` to its caller. Does nothing if it is already closed.
     fn finish_with_result(
         &mut self,
+        now: Instant,
         sequence: Sequence,
         answer: WriteResult,
         out: &mut Vec<Effect>,
     ) {
         if let Some(request) = self.remove_command(sequence) {
             let id = CommandId { session: request.session, sequence };
+            let outcome = answer.outcome;
             out.push(Effect::Done { id: id.request_id(), answer });
+            if let Some(stream) = request.stream {
+                self.on_line_done(now, stream, sequence, outcome, out);
+            }
         }
     }
 

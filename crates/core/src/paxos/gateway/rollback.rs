@@ -52,7 +52,12 @@ impl Gateway {
         while let Some((&sequence, request)) = self.open_commands.first_key_value() {
             match request.purpose {
                 CommandPurpose::Caller { .. } | CommandPurpose::Unknown => {
-                    self.finish_with_result(sequence, WriteResult::of(Outcome::Forgotten), out);
+                    self.finish_with_result(
+                        now,
+                        sequence,
+                        WriteResult::of(Outcome::Forgotten),
+                        out,
+                    );
                 }
                 CommandPurpose::OpenSession | CommandPurpose::Resolve { .. } => {
                     drop(self.remove_command(sequence));

@@ -144,8 +144,14 @@ fn the_results_from_one_slot_are_one_event() {
         ballot: leader_ballot(),
         keys: Bytes::new(),
     });
-    let effects =
-        harness.receive(7, ToGateway::Notices { learner: learner(7), notices: notices.to_vec() });
+    let effects = harness.receive(
+        7,
+        ToGateway::Notices {
+            learner: learner(7),
+            notices: notices.to_vec(),
+            format: FormatVersion::FIRST,
+        },
+    );
     assert_eq!(done(&effects).len(), 3);
     let answered = |number| Event::Answered { slot: slot(number), ballot: leader_ballot() };
     assert_eq!(events(&effects), [answered(50), answered(51)]);
@@ -161,8 +167,14 @@ fn a_key_value_request_returns_its_result() {
     let (slot, ballot, keys) = (slot(50), leader_ballot(), Bytes::from_static(b"answer"));
     let outcome = Outcome::Keys { before, after };
     let notice = Notice { id, outcome, slot, ballot, keys: keys.clone() };
-    let effects =
-        harness.receive(7, ToGateway::Notices { learner: learner(7), notices: vec![notice] });
+    let effects = harness.receive(
+        7,
+        ToGateway::Notices {
+            learner: learner(7),
+            notices: vec![notice],
+            format: FormatVersion::FIRST,
+        },
+    );
     let chosen = Some((slot, ballot));
     assert_eq!(done(&effects), [(id, WriteResult { chosen, keys, ..WriteResult::of(outcome) })]);
 }
@@ -256,7 +268,10 @@ fn a_key_travels_in_the_command_and_its_outcome_comes_back() {
             .submit(at(harness.now), values(&["a"]), key, harness.deadline())
             .unwrap();
         let effects = harness.flush();
-        assert_eq!(operations(&effects), [Operation::Write { key, values: values(&["a"]) }]);
+        assert_eq!(
+            operations(&effects),
+            [Operation::Write { key, guards: None, values: values(&["a"]) }]
+        );
         assert_eq!(done(&harness.notify(id, outcome)), [(id, result)]);
     }
 }
@@ -446,7 +461,7 @@ fn a_new_leader_gets_everything_that_is_open_at_once() {
 fn only_the_leader_itself_says_that_it_leads() {
     let mut harness = Harness::open();
     let ballot = ballot(9, 2);
-    harness.receive(3, ToGateway::Leading { ballot });
+    harness.receive(3, ToGateway::Leading { ballot, format: FormatVersion::FIRST });
     assert_eq!(harness.gateway.status().leader, Some(leader_ballot()));
 }
 
@@ -1083,14 +1098,21 @@ impl Harness {
     /// Delivers the announcement that proposer `id` leads in `round`.
     fn announce_leader(&mut self, round: u64, id: u64) -> Vec<Effect> {
         let ballot = ballot(round, id);
-        self.receive(id, ToGateway::Leading { ballot })
+        self.receive(id, ToGateway::Leading { ballot, format: FormatVersion::FIRST })
     }
 
     /// A learner reports the outcome of a command.
     fn notify(&mut self, command_id: CommandId, outcome: Outcome) -> Vec<Effect> {
         let (slot, ballot, keys) = (slot(50), leader_ballot(), Bytes::new());
         let notice = Notice { id: command_id, outcome, slot, ballot, keys };
-        self.receive(7, ToGateway::Notices { learner: learner(7), notices: vec![notice] })
+        self.receive(
+            7,
+            ToGateway::Notices {
+                learner: learner(7),
+                notices: vec![notice],
+                format: FormatVersion::FIRST,
+            },
+        )
     }
 
     /// A learner reports that the newest session is open.
@@ -1131,7 +1153,7 @@ fn leader_ballot() -> Ballot {
 }
 
 fn write_of(text: &str) -> Operation {
-    Operation::Write { key: None, values: values(&[text]) }
+    Operation::Write { key: None, guards: None, values: values(&[text]) }
 }
 
 fn applied(index: u64) -> Outcome {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Effect;
 use crate::paxos::message::{Notice, Outbound, ToGateway};
 use crate::types::planted::{Bug, planted};
-use crate::types::{LearnerId, NodeId};
+use crate::types::{FormatVersion, LearnerId, NodeId};
 
 /// The maximum number of notices (outcomes of commands) in one message to a gateway. Each takes
 /// about 100 bytes.
@@ -21,13 +21,19 @@ const RESULT_BYTES_PER_MESSAGE_MAX: usize = 1 << 20;
 /// The outcomes of commands that are waiting to be sent, grouped by the gateway that submitted
 /// them.
 #[derive(Debug, Default)]
-pub(super) struct Notices(BTreeMap<NodeId, Vec<Notice>>);
+pub(super) struct Notices {
+    by_gateway: BTreeMap<NodeId, Vec<Notice>>,
+    /// The format version after the last slot with a notice.
+    format: FormatVersion,
+}
 
 impl Notices {
-    /// Queues the outcome of a command for the `gateway` that submitted it.
+    /// Queues the outcome of a command for the `gateway` that submitted it. `format` is the
+    /// format version after the command's slot.
     #[inline]
-    pub(super) fn push(&mut self, gateway: NodeId, notice: Notice) {
-        self.0.entry(gateway).or_default().push(notice);
+    pub(super) fn push(&mut self, gateway: NodeId, notice: Notice, format: FormatVersion) {
+        self.format = format;
+        self.by_gateway.entry(gateway).or_default().push(notice);
     }
 
     /// Sends the notices, unless `is_faulty` says that the learner's state may be wrong.
@@ -39,9 +45,9 @@ impl Notices {
 
     /// Sends each gateway its notices, in messages of limited size.
     pub(super) fn send(self, me: LearnerId, out: &mut Vec<Effect>) {
-        for (gateway, notices) in self.0 {
+        for (gateway, notices) in self.by_gateway {
             let mut send = |notices| {
-                let message = ToGateway::Notices { learner: me, notices };
+                let message = ToGateway::Notices { learner: me, format: self.format, notices };
                 out.push(Effect::Send(Outbound::Gateway(gateway, message)));
             };
             let mut page = Vec::new();

@@ -107,7 +107,7 @@ impl RenewalResponder {
                     let keys = result.to_bytes();
                     let notice =
                         Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };
-                    notices.push(delivery.origin, notice);
+                    notices.push(delivery.origin, notice, delivered.format);
                 }
             }
         }

@@ -183,11 +183,14 @@ struct AppendingCommand<'b> {
 impl AppendingCommand<'_> {
     /// Decodes the command, or returns `None` if it cannot be decoded. A transaction becomes a
     /// plain write of the values that it appended to the list, so that its key-value data is not
-    /// copied into value files.
+    /// copied into value files. Nor do these files need the guards of a write.
     fn decode(self) -> Option<Command> {
-        let command = self.command.decode().ok()?;
+        let mut command = self.command.decode().ok()?;
+        if let Some(guards) = command.operation.guards_mut() {
+            *guards = None;
+        }
         let Some(values) = self.txn_values else { return Some(command) };
-        Some(Command { operation: Operation::Write { key: None, values }, ..command })
+        Some(Command { operation: Operation::Write { key: None, guards: None, values }, ..command })
     }
 }
 

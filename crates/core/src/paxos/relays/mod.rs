@@ -376,7 +376,7 @@ fn heartbeat_ballot(message: &Message) -> Option<Ballot> {
     if let Message::Witness(ToPreVoteResponder::Heartbeat { ballot })
     | Message::Proposer(ToProposer::Heartbeat { ballot })
     | Message::Learner(ToLearner::Heartbeat { ballot, .. })
-    | Message::Gateway(ToGateway::Leading { ballot }) = message
+    | Message::Gateway(ToGateway::Leading { ballot, .. }) = message
     {
         Some(*ballot)
     } else {

@@ -4,6 +4,7 @@ use std::assert_matches;
 
 use super::*;
 use crate::paxos::fixture::{at, ballot, node};
+use crate::types::FormatVersion;
 
 const TIMEOUT_MS: u64 = 300;
 const HEARTBEAT_MS: u64 = 50;
@@ -84,7 +85,10 @@ fn a_leader_that_has_stepped_down_accepts_no_route() {
     let mut network = Network::new();
     // The leader's last heartbeat arrives late at a relay, which therefore still makes an offer.
     network.now += 1;
-    let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
+    let message = Message::Gateway(ToGateway::Leading {
+        ballot: ballot(1, LEADER),
+        format: FormatVersion::FIRST,
+    });
     let heartbeat = Envelope::new(node(LEADER), None, message);
     network.act(RELAYS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
     network.now += TIMEOUT_MS - 1;
@@ -165,7 +169,10 @@ impl Network {
                 self.act(id, RelayRouter::tick);
             }
             for to in [RELAYS[0], RELAYS[1], CLIENT] {
-                let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
+                let message = Message::Gateway(ToGateway::Leading {
+                    ballot: ballot(1, LEADER),
+                    format: FormatVersion::FIRST,
+                });
                 let heartbeat = Envelope::new(node(LEADER), None, message);
                 self.act(LEADER, |relays, now, out| relays.send(now, node(to), heartbeat, out));
             }

@@ -6,11 +6,14 @@
 //! only on the chosen batches in slot order, never on a clock or a local setting. So every learner
 //! gets the same indices, outcomes and hash, also after a restart.
 //!
-//! `sessions`, `idempotency` and `receipts` remember what was applied. `list` counts and hashes the
-//! values. The key-value [`Store`] is separate from the list. `requests` changes the store, and
-//! `extras` changes both atomically. All changes go through [`StateMachine::deliver`].
+//! `sessions`, `idempotency`, `files` and `receipts` remember what was applied. `appends` adds
+//! values to the list, and `list` counts and hashes them. The key-value [`Store`] is separate from
+//! the list. `requests` changes the store, and `extras` changes both atomically. All changes go
+//! through [`StateMachine::deliver`].
 
+mod appends;
 mod extras;
+mod files;
 mod gaps;
 mod idempotency;
 mod jump;
@@ -29,14 +32,16 @@ use super::codec::record::{file_record_bytes, take_file_record};
 use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::Hash128;
 use crate::types::{
-    Ballot, Batch, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey, Index,
-    LogLimits, NodeId, Operation, Pass, Revision, Slot,
+    Ballot, Batch, Command, CommandId, Epoch, FileRecord, FormatVersion, Index, LogLimits, NodeId,
+    Operation, Pass, Revision, Slot,
 };
 
 pub(super) use self::extras::THEN_SKIPPED;
+use self::files::Files;
+pub(super) use self::files::{FileId, FileProgress};
 pub use self::gaps::{Gap, Gaps};
 pub(super) use self::idempotency::IdempotencyKeyUse;
-use self::idempotency::IdempotencyKeys;
+use self::idempotency::{AgingKey, IdempotencyKeys};
 pub use self::jump::Jump;
 use self::list::List;
 pub use self::list::ListCheck;
@@ -163,6 +168,8 @@ pub struct StateMachine {
     sessions: Sessions,
     /// The idempotency keys of recent writes to the list of values.
     idempotency: IdempotencyKeys,
+    /// How far the most recent files were appended to the list of values.
+    files: Files,
     /// The remembered outcomes of transactions with an idempotency key.
     receipts: Receipts,
     /// The length and the hash of the list of values.
@@ -195,6 +202,7 @@ impl StateMachine {
             slot: Slot::ZERO,
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
+            files: Files::default(),
             receipts: Receipts::default(),
             list: List::default(),
             txn_value_count: 0,
@@ -261,6 +269,7 @@ impl StateMachine {
         Self {
             sessions: self.sessions.clone(),
             idempotency: self.idempotency.clone(),
+            files: self.files.clone(),
             receipts: Receipts::default(),
             list: self.list.clone(),
             store: self.store.for_renewals(),
@@ -462,12 +471,9 @@ impl StateMachine {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let key = |(key, used, non_txn_value_count)| {
-            snapshot::encode_idempotency_key(
-                key,
-                used,
-                self.value_count_at_key_use(used).beyond(non_txn_value_count),
-            )
+        let key = |(AgingKey { key, owner, value_count }, used)| {
+            let txn_values = self.value_count_at_key_use(used).beyond(value_count);
+            snapshot::encode_idempotency_key(key, owner, used, txn_values)
         };
         let log = StateMachineBytes {
             slot: self.slot.get(),
@@ -479,6 +485,7 @@ impl StateMachine {
                 .map(|(id, session)| snapshot::encode_session(*id, session))
                 .collect(),
             keys: self.idempotency.iter().map(key).collect(),
+            files: self.files.iter().map(snapshot::encode_file).collect(),
             total_use_count: self.sessions.total_use_count(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::encode_gap).collect(),
@@ -524,10 +531,14 @@ impl StateMachine {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
         for stored in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
-            let (key, used) = snapshot::decode_idempotency_key(stored)?;
+            let (key, owner, used) = snapshot::decode_idempotency_key(stored)?;
             let non_txn_value_count =
                 log.value_count_at_key_use(&used).get().checked_sub(stored.txn_values)?;
-            log.idempotency.insert(key, used, Index::new(non_txn_value_count));
+            log.idempotency.insert(key, owner, used, Index::new(non_txn_value_count));
+        }
+        for stored in snapshot.files.iter().filter(|_| !planted(Bug::ForgetFiles)) {
+            let (id, progress) = snapshot::decode_file(stored)?;
+            log.files.advance(id, progress);
         }
         log.txn_value_count = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
@@ -631,13 +642,17 @@ impl StateMachine {
         if let Some(outcome) = self.sessions.known_outcome(command) {
             return outcome;
         }
+        // This outcome is not recorded, so that a later attempt of the command can be applied.
+        if self.is_out_of_order(command) {
+            return Outcome::OutOfOrder;
+        }
         let outcome = match &command.operation {
             Operation::Open => Outcome::Opened,
             Operation::Write { .. } if !self.are_credentials_valid(pass) => {
                 Outcome::KeysRefused(Refusal::NotAdmitted)
             }
-            Operation::Write { key, values } => {
-                self.append_unless_repeated(command.id, *key, values)
+            Operation::Write { key, guards, values } => {
+                self.append_unless_repeated(command.id, *key, guards.as_deref(), values)
             }
             Operation::Cancel { target } => self.sessions.cancel(*target),
             // `deliver` handles or unwraps these operations before it gets here.
@@ -650,30 +665,6 @@ impl StateMachine {
         };
         self.sessions.record_outcome(command.id, outcome, self.logical_time());
         outcome
-    }
-
-    /// Appends `values` to the list, unless the idempotency `key` was used before.
-    fn append_unless_repeated(
-        &mut self,
-        command: CommandId,
-        key: Option<IdempotencyKey>,
-        values: &[Bytes],
-    ) -> Outcome {
-        let Some(key) = key else {
-            let (first, last) = self.list.append(command, values);
-            return Outcome::Applied { first, last };
-        };
-        let digest = Operation::value_digest(values);
-        if let Some(outcome) = self.idempotency.known_outcome(key, digest) {
-            return outcome;
-        }
-        let (first, last) = self.list.append(command, values);
-        self.idempotency.insert(
-            key,
-            IdempotencyKeyUse { digest, first, last },
-            self.non_txn_value_count(),
-        );
-        Outcome::Applied { first, last }
     }
 
     /// Forgets expired sessions, idempotency keys and transaction outcomes. Runs after each slot.

@@ -29,6 +29,15 @@ pub enum Outcome {
     /// An earlier command with the same idempotency key has written other values. This command
     /// applied nothing.
     KeyReused,
+    /// The command has lines of a file that is already past them, and their idempotency key is not
+    /// remembered. This command applied nothing.
+    AlreadySent {
+        /// The number of the file's last appended line.
+        last_line: u64,
+    },
+    /// The command is a line of a stream, and was not applied because an earlier line was not. From
+    /// a learner, this concerns only one attempt. From a gateway, it is final.
+    OutOfOrder,
     /// The command was a request to the key-value store, and was applied.
     Keys {
         /// The revision before the request.
@@ -84,6 +93,19 @@ impl Outcome {
         matches!(self, Self::Keys { .. } | Self::KeysRefused(_) | Self::TargetKeys { .. })
     }
 
+    /// Returns whether a stream goes on after a line with this outcome. It does if sending the line
+    /// again could not append it.
+    #[must_use]
+    pub const fn continues_stream(self) -> bool {
+        matches!(
+            self,
+            Self::Applied { .. }
+                | Self::Repeated { .. }
+                | Self::KeyReused
+                | Self::AlreadySent { .. }
+        )
+    }
+
     /// Converts the outcome of a cancellation into the outcome of its target. Returns any other
     /// outcome unchanged.
     #[must_use]
@@ -123,6 +145,8 @@ impl Outcome {
             | Self::TargetApplied { first, last } => Some((first, last)),
             Self::Opened
             | Self::KeyReused
+            | Self::AlreadySent { .. }
+            | Self::OutOfOrder
             | Self::Keys { .. }
             | Self::KeysRefused(_)
             | Self::NotApplied
@@ -158,6 +182,8 @@ impl Outcome {
             | Self::TargetKeys { .. } => "applied",
             Self::Opened
             | Self::KeyReused
+            | Self::AlreadySent { .. }
+            | Self::OutOfOrder
             | Self::KeysRefused(_)
             | Self::NotApplied
             | Self::Refused
@@ -173,12 +199,13 @@ impl Outcome {
     pub const fn label(self) -> &'static str {
         match self {
             Self::Repeated { .. } => "repeated",
-            Self::KeyReused => "key_reused",
+            Self::KeyReused | Self::AlreadySent { .. } => "key_reused",
             Self::TargetApplied { .. }
             | Self::TargetKeys { .. }
             | Self::TargetNotApplied
             | Self::TargetForgotten => "settled",
             Self::Opened
+            | Self::OutOfOrder
             | Self::Applied { .. }
             | Self::Keys { .. }
             | Self::KeysRefused(_)

@@ -131,6 +131,11 @@ impl Sessions {
         None
     }
 
+    /// Returns the outcome of `command`, if its session still has it.
+    pub(super) fn outcome_of(&self, command: CommandId) -> Option<Outcome> {
+        self.open.get(&command.session)?.outcomes.get(&command.sequence).copied()
+    }
+
     /// Remembers the outcome of a new command.
     pub(super) fn record_outcome(
         &mut self,

@@ -186,7 +186,7 @@ pub(super) mod tests {
     /// The entry of slot `number`, which applies one `value` at the same index.
     pub(in crate::learner) fn entry_of(number: u64, value: Bytes) -> Entry {
         let node = NodeId::new(1).unwrap();
-        let operation = Operation::Write { key: None, values: vec![value] };
+        let operation = Operation::Write { key: None, guards: None, values: vec![value] };
         let command = Command { operation, ..command(number) };
         let delivered = Delivered {
             slot: Slot::new(number),

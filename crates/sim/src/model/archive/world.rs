@@ -133,7 +133,7 @@ impl Cluster {
             let value = Bytes::from(self.rng.random::<u64>().to_string());
             let put = Op::Put(Put::new(vec![self.rng.random_range(1..9)], value.clone()));
             let operation = if self.rng.random_ratio(1, 4) {
-                Operation::Write { key: None, values: vec![value] }
+                Operation::Write { key: None, guards: None, values: vec![value] }
             } else {
                 Operation::Keys { request: Request::Txn(Txn::of(vec![put])).to_bytes() }
             };

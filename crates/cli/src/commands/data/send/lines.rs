@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 
-use paxosd_client::{AppendedAll, Client};
+use paxosd_client::{AppendedAll, Client, Error};
 use serde_json::value::RawValue;
 
 use super::{as_json, describe_outcome, may_have_been_written, to_failure};
@@ -66,7 +66,7 @@ pub(super) async fn send_lines(
         batches.next().map_err(|failure| progress.add_progress_to_failure(failure, key))?
     {
         let Batch { first_line, last_line, values } = &batch;
-        let reply = client.append_all_once(&format!("{key}/{first_line}"), values).await;
+        let reply = client.append_lines_once(key, *first_line..=*last_line, values).await;
         let reply = reply.map_err(to_failure).map_err(|failure| {
             let what = match last_line - first_line {
                 0 => format!("line {first_line} was"),
@@ -192,11 +192,16 @@ impl Progress {
             let (first, last) = (self.from_line, self.first_unwritten_line - 1);
             failure.message = format!("{}\n  lines {first} to {last} are written", failure.message);
         }
+        if let Some(last_line) = failure.cause.as_ref().and_then(Error::last_line_sent) {
+            return failure.hint(format!(
+                "if the file has further lines, continue with --from-line {} --key {key}\n    \
+                 Another file needs another key.",
+                last_line.saturating_add(1)
+            ));
+        }
         if self.values_written == 0 && failure.exit != Exit::Unknown {
             return failure;
         }
-        // Idempotency keys expire, so resending a long file from its beginning could write lines
-        // twice. Suggest resuming instead.
         failure.append_hint(&format!(
             "continue with --from-line {} --key {key}\n    No line is then written twice.",
             self.first_unwritten_line

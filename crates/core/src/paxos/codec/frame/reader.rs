@@ -387,10 +387,10 @@ impl Reader {
     pub(super) fn decode_for_gateway(&mut self) -> Result<ToGateway, WireError> {
         Ok(match self.kind {
             kind::NOTICES => {
-                let body::Notices { learner, notices } = self.decode_body()?;
+                let body::Notices { learner, notices, format } = self.decode_body()?;
                 let learner = LearnerId(node(learner)?);
                 let notices = self.take_notices(notices)?;
-                ToGateway::Notices { learner, notices }
+                ToGateway::Notices { learner, format: FormatVersion::new(format), notices }
             }
             kind::REFUSED => {
                 let body: body::ReturnedCommands = self.decode_body()?;
@@ -411,7 +411,11 @@ impl Reader {
                 }
             }
             kind::LEADING => {
-                ToGateway::Leading { ballot: self.decode_body::<body::Leader>()?.ballot()? }
+                let body: body::Leader = self.decode_body()?;
+                ToGateway::Leading {
+                    ballot: body.ballot()?,
+                    format: FormatVersion::new(body.format),
+                }
             }
             kind::READ_REPLIES => {
                 let body::Pages { learner, pages } = self.decode_body()?;

@@ -344,10 +344,11 @@ impl Writer<'_> {
 
     fn encode_for_gateway(self, message: &ToGateway) -> Bytes {
         match message {
-            ToGateway::Notices { learner, notices } => {
+            ToGateway::Notices { learner, format, notices } => {
                 let body = body::Notices {
                     learner: node_number(learner.node()),
                     notices: notices.iter().map(Into::into).collect(),
+                    format: format_number(*format),
                 };
                 self.encode_with_payload(kind::NOTICES, &body, notices.iter().map(|it| &it.keys))
             }
@@ -359,8 +360,9 @@ impl Writer<'_> {
                 kind::ABANDONED,
                 &body::ReturnedCommands::of(*proposer, *number, ids, reason),
             ),
-            ToGateway::Leading { ballot } => {
-                self.encode(kind::LEADING, &body::Leader::from(ballot))
+            ToGateway::Leading { ballot, format } => {
+                let body = body::Leader::from(ballot).with_format(format_number(*format));
+                self.encode(kind::LEADING, &body)
             }
             ToGateway::Pages { learner, pages } => {
                 let body = body::Pages {
@@ -375,4 +377,9 @@ impl Writer<'_> {
             }
         }
     }
+}
+
+/// Returns the number of a format version for a gateway. The first version is 0, and takes no bytes.
+fn format_number(format: FormatVersion) -> u32 {
+    if format == FormatVersion::FIRST { 0 } else { format.get() }
 }

@@ -151,7 +151,7 @@ impl Replica {
             });
             let keys = result.map_or_else(Bytes::new, |result| result.to_bytes());
             let notice = Notice { id: delivery.id, outcome: delivery.outcome, slot, ballot, keys };
-            notices.push(delivery.origin, notice);
+            notices.push(delivery.origin, notice, delivered.format);
         }
         if let Some(epoch) = delivered.begins.take() {
             return Applied::Seal { epoch, delivered };

@@ -134,7 +134,13 @@ fn each_gateway_gets_one_notice_per_round() {
         notice(command_id(1, 2), applied(1), 2),
         notice(command_id(1, 3), applied(2), 3),
     ];
-    assert_eq!(outgoing, [(node(GATEWAY), ToGateway::Notices { learner: learner(7), notices })]);
+    assert_eq!(
+        outgoing,
+        [(
+            node(GATEWAY),
+            ToGateway::Notices { learner: learner(7), notices, format: FormatVersion::FIRST }
+        )]
+    );
 }
 
 #[test]

@@ -141,7 +141,7 @@ impl Phase {
                 None
             }
             (Self::Leading(leading), Delivered { slot, format, .. }) => {
-                leading.on_delivered(shared, now, slot, format > format_before);
+                leading.on_delivered(shared, now, slot, format > format_before, out);
                 None
             }
             (Self::Leading(leading), Stored { learner, nonce }) => {

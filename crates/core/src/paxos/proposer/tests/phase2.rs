@@ -165,7 +165,9 @@ fn a_leader_sends_heartbeats_to_everyone() {
         let is_heartbeat = match outbound {
             Outbound::Witness(_, message) => *message == ToPreVoteResponder::Heartbeat { ballot },
             Outbound::Proposer(_, message) => *message == ToProposer::Heartbeat { ballot },
-            Outbound::Gateway(_, message) => *message == ToGateway::Leading { ballot },
+            Outbound::Gateway(_, message) => {
+                matches!(message, ToGateway::Leading { ballot: leading, .. } if *leading == ballot)
+            }
             Outbound::Learner(_, message) => {
                 *message == ToLearner::Heartbeat { ballot, first_unchosen: slot(1) }
             }

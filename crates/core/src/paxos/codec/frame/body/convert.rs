@@ -240,11 +240,16 @@ impl TryFrom<Epoch> for types::Epoch {
 
 impl From<&types::Ballot> for Leader {
     fn from(ballot: &types::Ballot) -> Self {
-        Self { ballot: Some(ballot.into()) }
+        Self { ballot: Some(ballot.into()), format: 0 }
     }
 }
 
 impl Leader {
+    /// Adds the format version in force.
+    pub(in crate::paxos::codec::frame) const fn with_format(self, format: u32) -> Self {
+        Self { format, ..self }
+    }
+
     /// Returns the leader's ballot.
     pub(in crate::paxos::codec::frame) fn ballot(self) -> Result<types::Ballot, WireError> {
         required(self.ballot, "ballot")
@@ -372,6 +377,8 @@ impl Outcome {
                 Self::Repeated(Span::of(first, last))
             }
             state_machine::Outcome::KeyReused => Self::KeyReused(()),
+            state_machine::Outcome::AlreadySent { last_line } => Self::AlreadySent(last_line),
+            state_machine::Outcome::OutOfOrder => Self::OutOfOrder(()),
             state_machine::Outcome::Keys { before, after } => {
                 Self::Keys(Span::of_revisions(before, after))
             }
@@ -418,6 +425,8 @@ impl TryFrom<Outcome> for state_machine::Outcome {
                 Self::Repeated { first, last }
             }
             Outcome::KeyReused(()) => Self::KeyReused,
+            Outcome::AlreadySent(last_line) => Self::AlreadySent { last_line },
+            Outcome::OutOfOrder(()) => Self::OutOfOrder,
             Outcome::NotApplied(()) => Self::NotApplied,
             Outcome::Refused(()) => Self::Refused,
             Outcome::TargetApplied(span) => {

@@ -209,6 +209,9 @@ pub(super) struct Durable {
 pub(super) struct Leader {
     #[prost(message, optional, tag = "1")]
     ballot: Option<Ballot>,
+    /// The format version in force, or 0 for the first. Only the message to gateways has it.
+    #[prost(uint32, tag = "2")]
+    pub(super) format: u32,
 }
 
 /// An acceptor reports its id, its data directory, and the epoch that it has joined.
@@ -644,6 +647,9 @@ pub(super) struct Notices {
     /// The outcome of each command.
     #[prost(message, repeated, tag = "2")]
     pub(super) notices: Vec<Notice>,
+    /// The format version in force, or 0 for the first.
+    #[prost(uint32, tag = "3")]
+    pub(super) format: u32,
 }
 
 /// The outcome of one command, with the slot that contained it.
@@ -657,7 +663,7 @@ pub(super) struct Notice {
     #[prost(message, optional, tag = "3")]
     ballot: Option<Ballot>,
     /// What the command has done, or why it was not applied.
-    #[prost(oneof = "Outcome", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "Outcome", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 18, 19")]
     outcome: Option<Outcome>,
     /// The length of the key-value store's encoded result, which is in the payload.
     #[prost(uint32, tag = "16")]
@@ -697,6 +703,11 @@ pub(super) enum Outcome {
     KeysRefused(u32),
     #[prost(message, tag = "15")]
     TargetKeys(Span),
+    /// Contains the number of the file's last appended line.
+    #[prost(uint64, tag = "18")]
+    AlreadySent(u64),
+    #[prost(message, tag = "19")]
+    OutOfOrder(()),
 }
 
 /// An inclusive range of indices in the list of values. In outcomes of the key-value store, the two

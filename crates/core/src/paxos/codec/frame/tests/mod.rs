@@ -504,6 +504,8 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         (index(), index()).prop_map(|(first, last)| Outcome::Applied { first, last }),
         (index(), index()).prop_map(|(first, last)| Outcome::Repeated { first, last }),
         Just(Outcome::KeyReused),
+        any::<u64>().prop_map(|last_line| Outcome::AlreadySent { last_line }),
+        Just(Outcome::OutOfOrder),
         Just(Outcome::NotApplied),
         Just(Outcome::Refused),
         (index(), index()).prop_map(|(first, last)| Outcome::TargetApplied { first, last }),
@@ -714,8 +716,8 @@ fn to_gateway() -> impl Strategy<Value = ToGateway> {
         .prop_map(|(id, outcome, slot, ballot, keys)| Notice { id, outcome, slot, ballot, keys });
     let returned = || (proposer(), any::<u64>(), vec(name(), 0..4), reject_reason());
     prop_oneof![
-        (learner(), vec(notice, 0..4))
-            .prop_map(|(learner, notices)| ToGateway::Notices { learner, notices }),
+        (learner(), format(), vec(notice, 0..4))
+            .prop_map(|(learner, format, notices)| ToGateway::Notices { learner, format, notices }),
         returned().prop_map(|(proposer, number, names, reason)| ToGateway::Refused {
             proposer,
             number,
@@ -728,7 +730,7 @@ fn to_gateway() -> impl Strategy<Value = ToGateway> {
             ids: names,
             reason
         }),
-        ballot().prop_map(|ballot| ToGateway::Leading { ballot }),
+        (ballot(), format()).prop_map(|(ballot, format)| ToGateway::Leading { ballot, format }),
         (learner(), vec(page(), 0..5))
             .prop_map(|(learner, pages)| ToGateway::Pages { learner, pages }),
     ]

@@ -272,7 +272,7 @@ fn to_gateway() -> Named<ToGateway> {
         ("journal-full", refused(RejectReason::JournalFull { lagging: two_learners() })),
         ("no-space", refused(RejectReason::NoSpace)),
         ("abandoned", abandoned),
-        ("leading", ToGateway::Leading { ballot: ballot() }),
+        ("leading", ToGateway::Leading { ballot: ballot(), format: FormatVersion::FIRST }),
         ("pages", ToGateway::Pages { learner: learner(), pages }),
     ]
 }
@@ -338,7 +338,7 @@ fn command_id(sequence: u64) -> CommandId {
 fn notice(outcome: Outcome) -> ToGateway {
     let keys = if outcome.is_of_keys() { Bytes::from("result") } else { Bytes::new() };
     let notice = Notice { id: command_id(1), outcome, slot: SLOT, ballot: ballot(), keys };
-    ToGateway::Notices { learner: learner(), notices: vec![notice] }
+    ToGateway::Notices { learner: learner(), notices: vec![notice], format: FormatVersion::FIRST }
 }
 
 fn listing() -> Listing {

@@ -140,9 +140,15 @@ impl Heartbeats {
             let heartbeat = ToLearner::Heartbeat { ballot, first_unchosen };
             out.push(Effect::Send(Outbound::Learner(learner, heartbeat)));
         }
-        for &gateway in &peers.gateways {
-            out.push(Effect::Send(Outbound::Gateway(gateway, ToGateway::Leading { ballot })));
-        }
+        announce_to_gateways(shared, ballot, out);
+    }
+}
+
+/// Tells all gateways who leads, and which format version is in force.
+pub(super) fn announce_to_gateways(shared: &Shared, ballot: Ballot, out: &mut Vec<Effect>) {
+    let format = shared.log.format().unwrap_or_default();
+    for &gateway in &shared.cluster.peers().gateways {
+        out.push(Effect::Send(Outbound::Gateway(gateway, ToGateway::Leading { ballot, format })));
     }
 }
 

@@ -346,7 +346,8 @@ impl Leading {
             )));
         }
         if shared.cluster.peers().gateways.contains(&node) {
-            out.push(Effect::Send(Outbound::Gateway(node, ToGateway::Leading { ballot })));
+            let format = shared.log.format().unwrap_or_default();
+            out.push(Effect::Send(Outbound::Gateway(node, ToGateway::Leading { ballot, format })));
         }
     }
 
@@ -370,12 +371,15 @@ impl Leading {
         now: Instant,
         slot: Slot,
         is_new_format: bool,
+        out: &mut Vec<Effect>,
     ) {
         if is_new_format {
             // In a new cluster, the first key-value requests are waiting for the next format
             // version. So propose it now, instead of with the next heartbeat.
             self.propose_format_raise(shared, now);
             self.propose_new_term(shared, now);
+            // Until a gateway knows the version, it sends writes without their guards.
+            heartbeats::announce_to_gateways(shared, self.ballot, out);
         }
         self.propose_first_file_record(shared);
         self.pipeline.on_delivered(slot);
