@@ -166,8 +166,8 @@ impl Error {
         Some(self.problem()?.first?.succeeded)
     }
 
-    /// If [`Client::append_lines_once`](crate::Client::append_lines_once) failed because the file is
-    /// already past these lines, returns the number of its last appended line.
+    /// If [`Client::append_lines_once`](crate::Client::append_lines_once) failed because the file
+    /// is already past these lines, returns the number of its last appended line.
     #[must_use]
     pub fn last_line_sent(&self) -> Option<u64> {
         self.problem()?.last_line

@@ -38,8 +38,8 @@ impl Client {
     }
 
     /// Like [`Client::append_all_once`], but for a part of a file. `key` identifies the whole file,
-    /// and `lines` are the numbers of the part's first and last line, counted from 1. Send the parts
-    /// in order, each after the previous one has succeeded.
+    /// and `lines` are the numbers of the part's first and last line, counted from 1. Send the
+    /// parts in order, each after the previous one has succeeded.
     ///
     /// No line is stored twice, however long the file is and however much else is appended. A part
     /// that was stored too long ago to be compared fails with

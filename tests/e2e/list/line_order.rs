@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::layout::{apart, processes};
-use testkit::network::{Direction, Network};
-use testkit::proxy::Passage;
+use testkit::network::{Direction, Network, Passage};
 
 use super::streamed_writes::{in_flight, open, send_all};
 use crate::Cluster;

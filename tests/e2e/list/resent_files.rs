@@ -8,6 +8,7 @@ use testkit::layout::apart;
 
 use super::streamed_writes::send_all;
 use crate::Cluster;
+use crate::support::raw;
 
 const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 
@@ -32,7 +33,7 @@ fn a_long_file_is_refused_the_second_time_and_can_be_continued() {
     let rest = send_file(&cluster, 2500, &["--key", "import", "--from-line", "2001"]);
 
     assert_eq!(String::from_utf8(rest.stdout).unwrap(), "ok: 500 values, index 2001 to 2500\n");
-    assert_eq!(cluster.agreed_values(&LEARNERS), Vec::from_iter(1..=2500));
+    assert_eq!(cluster.agreed_values(&LEARNERS), (1..=2500).collect::<Vec<_>>());
 }
 
 #[test]
@@ -41,7 +42,7 @@ fn a_stream_that_is_sent_again_after_other_writes_appends_only_its_new_lines() {
     cluster.wait_for_format();
     let send = |lines: &[u64]| send_all(&cluster, "", "idempotency-key: import\r\n", lines);
     send(&[1, 2]);
-    let others = json!({ "values": Vec::from_iter(0..WINDOW) });
+    let others = json!({ "values": (0..WINDOW).collect::<Vec<_>>() });
     assert_eq!(cluster.client(2).post("/send", &others).unwrap().status, 200);
 
     let answers = send(&[1, 2, 3]);
@@ -57,25 +58,23 @@ fn a_stream_that_is_sent_again_after_other_writes_appends_only_its_new_lines() {
 }
 
 #[test]
-fn a_hung_node_does_not_append_its_lines_after_the_command_has_moved_on() {
+fn a_request_that_was_left_at_a_hung_node_appends_nothing_later() {
     apart("it pauses a single node");
     let cluster = Cluster::ten_with(|config| config.limits.idempotency_window = WINDOW);
     cluster.wait_for_format();
     cluster.pause("client1");
-    assert!(send_file(&cluster, 2500, &[]).status.success());
+    assert!(send_file(&cluster, 2500, &["--key", "k"]).status.success());
     cluster.resume("client1");
     cluster.wait_connected("client1");
 
-    // This is the request that the command has left at the node.
-    let first_lines = json!({ "values": Vec::from_iter(1..=1000) }).to_string();
+    // The node may drop a request whose caller has left, so repeat it.
+    let first_lines = json!({ "values": (1..=1000).collect::<Vec<_>>() }).to_string();
+    let headers = ["content-type: application/json", "idempotency-key: k/1", "paxos-lines: 1-1000"];
     let port = cluster.node("client1").api_port;
-    let headers =
-        ["content-type: application/json", "idempotency-key: late/1", "paxos-lines: 1-1000"];
-    assert!(send_file(&cluster, 2500, &["--key", "late"]).status.success());
-    let late = crate::support::raw::call(port, "POST", "/send", &headers, first_lines.as_bytes());
+    let late = raw::call(port, "POST", "/send", &headers, first_lines.as_bytes());
 
     assert_eq!(late.problem(409, "The lines were already sent")["last_line"], 2500);
-    assert_eq!(cluster.agreed_values(&LEARNERS), Vec::from_iter((1..=2500).chain(1..=2500)));
+    assert_eq!(cluster.agreed_values(&LEARNERS), (1..=2500).collect::<Vec<_>>());
 }
 
 /// Runs `paxosd send --lines` for a file with the numbers from 1 to `count`.

@@ -1,5 +1,5 @@
-//! Derives the guards of a write with an idempotency key: whose key it is, and which lines of a file
-//! the write contains.
+//! Derives the guards of a write with an idempotency key: whose key it is, and which lines of a
+//! file the write contains.
 
 use hyper::header::{HeaderMap, HeaderName};
 use paxosd_core::types::{FileLines, IdempotencyKey, KeyOwner, WriteGuards};

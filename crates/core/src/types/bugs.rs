@@ -946,7 +946,7 @@ bugs! {
     TrustOldCursor,
     /// A learner appends a line of a stream before the line that precedes it.
     IgnorePreviousLine,
-    /// A gateway sends several lines of a stream at once although learners cannot check their order.
+    /// A gateway sends several lines of a stream at once before format version 12.
     PipelineLinesBeforeFormat,
     /// A gateway sends further lines of a stream after one has failed.
     ContinueFailedStream,

@@ -70,7 +70,7 @@ impl Task {
         if self.waiting_streams.0.is_empty() {
             return;
         }
-        let mut turns = Vec::from_iter(std::mem::take(&mut self.waiting_streams.0));
+        let mut turns: Vec<_> = std::mem::take(&mut self.waiting_streams.0).into_iter().collect();
         turns.sort_by_key(|(_, waiting)| waiting.first_since);
         let mut turns = VecDeque::from(turns);
         while let Some((stream, mut waiting)) = turns.pop_front() {

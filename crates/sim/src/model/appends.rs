@@ -1,5 +1,5 @@
-//! Directed cases for the guards of writes: the order of a stream's lines, the owners of idempotency
-//! keys, and files that are sent again.
+//! Directed cases for the guards of writes: the order of a stream's lines, the owners of
+//! idempotency keys, and files that are sent again.
 
 use std::time::Duration;
 
@@ -37,8 +37,7 @@ pub(super) fn a_line_waits_for_a_lost_line_before_it() {
         small.run();
         assert!(small.log.count() == 0, "a line overtakes the line before it");
 
-        small.now = small.now + 3 * RETRY;
-        small.gateway.tick(small.now, &mut small.effects);
+        small.wait(3 * RETRY);
         small.run();
         let expected = if format == UNGUARDED { 1 } else { 3 };
         assert_eq!(small.outcomes, (1..=expected).map(applied).collect::<Vec<_>>());
@@ -164,6 +163,11 @@ impl Small {
         self.now + 10 * RETRY
     }
 
+    fn wait(&mut self, time: Duration) {
+        self.now = self.now + time;
+        self.gateway.tick(self.now, &mut self.effects);
+    }
+
     fn accept(&mut self, write: Operation) {
         self.gateway.accept(self.now, write, self.deadline()).expect("it has room");
     }
@@ -240,11 +244,14 @@ mod tests {
         }
         let sent = small.take_sent();
         for positions in [[5, 3, 1].as_slice(), &[0, 6], &[4, 2]] {
-            assert_eq!(small.take_sent(), [], "a line is still under way");
+            small.wait(RETRY / 4);
             let commands: Vec<Command> = positions.iter().map(|&at| sent[at].clone()).collect();
             small.deliver(&commands);
         }
+        assert!(small.gateway.must_line_wait(STREAM));
 
+        // Only the lines of the first slot are due.
+        small.wait(RETRY / 2);
         let again = small.take_sent();
         small.deliver(&again);
 

@@ -9,7 +9,8 @@
 //!
 //! `silence` decides when the gateway is cut off from every leader, and `rollback` what it does
 //! when its virtual machine is reverted to a snapshot. `retries` has the timers, and `held` the
-//! flow control. `sessions` replaces the session, and `streams` keeps the lines of a stream in order.
+//! flow control. `sessions` replaces the session, and `streams` keeps the lines of a stream in
+//! order.
 
 mod held;
 mod interface;
@@ -341,7 +342,7 @@ impl Gateway {
                             request.may_be_in_transit_until.max(request.retry_at),
                         );
                     } else if request.retry_at <= now {
-                        self.unsent_commands.insert(sequence);
+                        self.queue_retry(sequence);
                     } else {
                         self.set_timer(sequence);
                     }
@@ -653,7 +654,7 @@ impl Gateway {
                 return false;
             }
             Outcome::OutOfOrder => {
-                self.on_out_of_order(sequence, notice.slot);
+                self.on_out_of_order(now, sequence);
                 return false;
             }
             Outcome::Opened => {

@@ -5,6 +5,10 @@
 //! and learners apply it only after that line. Before format version 12 they cannot check this, and
 //! a stream has only one open line.
 //!
+//! A line that was out of order is sent again together with all open lines before it, and the
+//! stream takes no new line until these are applied. Lines that were each retried on their own
+//! would keep overtaking each other.
+//!
 //! When a line fails, all later lines fail too. The list therefore gets the lines of a stream in
 //! their order and without a gap.
 
@@ -12,7 +16,7 @@ use std::collections::BTreeSet;
 
 use super::{CommandPurpose, Effect, Gateway, Outcome, WriteResult};
 use crate::types::planted::{Bug, planted};
-use crate::types::{CommandId, FormatVersion, Instant, Operation, Sequence, Slot};
+use crate::types::{CommandId, FormatVersion, Instant, Operation, Sequence};
 
 /// Identifies a stream of lines at its gateway. The I/O layer chooses the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,19 +27,19 @@ pub struct StreamId(pub u64);
 pub(super) struct Stream {
     /// The lines whose callers wait for an outcome.
     open: BTreeSet<Sequence>,
-    /// The open lines that a learner has reported as out of order. They are sent again only when
-    /// all open lines are in this set. A line that is still under way would leave a gap among them,
-    /// because the leader ignores a second copy of it, and each round would then apply few lines.
-    out_of_order: BTreeSet<Sequence>,
-    /// The last slot in which a line was out of order.
-    last_out_of_order_slot: Slot,
-    /// The value of `last_out_of_order_slot` when the lines were last sent again. Reports up to this
-    /// slot are the copies that slower learners send.
-    resent_after_slot: Slot,
+    /// The last line that a learner has reported as out of order.
+    last_out_of_order: Sequence,
     /// Whether a line has failed.
     has_failed: bool,
     /// Whether no further line follows. The stream is then dropped with its last open line.
     is_ended: bool,
+}
+
+impl Stream {
+    /// Returns the open lines up to the last one that was out of order.
+    fn lines_to_reorder(&self) -> impl Iterator<Item = Sequence> {
+        self.open.range(..=self.last_out_of_order).copied()
+    }
 }
 
 impl Gateway {
@@ -49,12 +53,8 @@ impl Gateway {
         let Some(stream) = self.streams.get(&stream).filter(|it| !it.open.is_empty()) else {
             return is_full;
         };
-        // A line behind one that is out of order would be out of order too, and so would all the
-        // lines after it.
-        is_full
-            || !self.may_pipeline_lines()
-            || !stream.out_of_order.is_empty()
-            || self.is_cut_off()
+        let is_reordering = stream.lines_to_reorder().next().is_some();
+        is_full || is_reordering || !self.may_pipeline_lines() || self.is_cut_off()
     }
 
     /// Returns whether the next line of `stream` would fail at once, because an earlier line has
@@ -115,8 +115,7 @@ impl Gateway {
         let after = stream.and_then(|stream| stream.open.range(..sequence).next_back().copied());
         // Several lines are open without guards only after a switch to a cluster with an older
         // format version.
-        let is_unguarded = after.is_some() && !self.may_pipeline_lines();
-        if is_unguarded || stream.is_some_and(|stream| stream.out_of_order.contains(&sequence)) {
+        if after.is_some() && !self.may_pipeline_lines() {
             return None;
         }
         let mut operation = command.operation.clone();
@@ -132,18 +131,25 @@ impl Gateway {
         Some(operation)
     }
 
-    /// Handles a learner's report that an attempt of a line in `slot` came before the previous
-    /// line.
-    pub(super) fn on_out_of_order(&mut self, sequence: Sequence, slot: Slot) {
-        let Some(id) = self.open_commands.get(&sequence).and_then(|line| line.stream) else {
-            return;
-        };
-        if let Some(stream) = self.streams.get_mut(&id)
-            && slot > stream.resent_after_slot
+    /// Handles a learner's report that an attempt of a line came before the previous line.
+    pub(super) fn on_out_of_order(&mut self, now: Instant, sequence: Sequence) {
+        let Some(line) = self.open_commands.get_mut(&sequence) else { return };
+        let Some(stream) = line.stream.and_then(|id| self.streams.get_mut(&id)) else { return };
+        stream.last_out_of_order = stream.last_out_of_order.max(sequence);
+        line.may_be_in_transit_until = now;
+        // The leader ignores a further copy until a learner has told it that the slot is delivered.
+        self.schedule_retry_at(sequence, now + self.config.settings.retry);
+    }
+
+    /// Queues a command for the next flush. If it is among lines that were out of order, queues all
+    /// of them.
+    pub(super) fn queue_retry(&mut self, sequence: Sequence) {
+        let stream = self.open_commands.get(&sequence).and_then(|command| command.stream);
+        if self.unsent_commands.insert(sequence)
+            && let Some(stream) = stream.and_then(|id| self.streams.get(&id))
+            && sequence <= stream.last_out_of_order
         {
-            stream.last_out_of_order_slot = stream.last_out_of_order_slot.max(slot);
-            stream.out_of_order.insert(sequence);
-            self.resend_if_all_out_of_order(id);
+            self.unsent_commands.extend(stream.lines_to_reorder());
         }
     }
 
@@ -158,15 +164,12 @@ impl Gateway {
     ) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.open.remove(&sequence);
-        stream.out_of_order.remove(&sequence);
         if !outcome.continues_stream() && !planted(Bug::ContinueFailedStream) {
             stream.has_failed = true;
-            stream.out_of_order.retain(|line| *line < sequence);
             for later in stream.open.split_off(&sequence) {
                 self.fail_later_line(now, later, outcome, out);
             }
         }
-        self.resend_if_all_out_of_order(id);
         self.drop_stream_if_done(id);
     }
 
@@ -187,17 +190,6 @@ impl Gateway {
             self.give_up(now, sequence, out);
         } else {
             self.finish_with_result(now, sequence, WriteResult::of(Outcome::OutOfOrder), out);
-        }
-    }
-
-    /// Queues all open lines of a stream, in their order, once each of them was out of order.
-    fn resend_if_all_out_of_order(&mut self, id: StreamId) {
-        if let Some(stream) = self.streams.get_mut(&id)
-            && !stream.out_of_order.is_empty()
-            && stream.out_of_order.len() == stream.open.len()
-        {
-            stream.resent_after_slot = stream.last_out_of_order_slot;
-            self.unsent_commands.append(&mut stream.out_of_order);
         }
     }
 

@@ -379,7 +379,8 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the number of a format version for a gateway. The first version is 0, and takes no bytes.
+/// Returns the number of a format version for a gateway. The first version is 0, and takes no
+/// bytes.
 fn format_number(format: FormatVersion) -> u32 {
     if format == FormatVersion::FIRST { 0 } else { format.get() }
 }
