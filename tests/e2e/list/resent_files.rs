@@ -17,7 +17,7 @@ const WINDOW: u64 = 10;
 
 #[test]
 fn a_long_file_is_refused_the_second_time_and_can_be_continued() {
-    let mut cluster = Cluster::start_with(|config| config.limits.idempotency_window = WINDOW);
+    let mut cluster = Cluster::ten_with(|config| config.limits.idempotency_window = WINDOW);
     cluster.wait_for_format();
     assert!(send_file(&cluster, 2000, &["--key", "import"]).status.success());
     cluster.kill9_all();

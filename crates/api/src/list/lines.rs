@@ -236,7 +236,11 @@ impl LineReader {
             () = line_failed.cancelled() => Err(StopReason::Failed(earlier_line_failed())),
             ended = self.submit_all(first) => ended,
         };
-        self.service.list.end_stream(self.stream).await;
+        if ended.is_ok() {
+            self.service.list.end_stream(self.stream).await;
+        } else {
+            self.service.list.abort_stream(self.stream).await;
+        }
         let Err(StopReason::Failed(problem)) = ended else { return };
         let number = self.next_line_number;
         let hint = if self.idempotency_key.is_some() {

@@ -136,8 +136,8 @@ impl ListClient {
         Ok(Submitted(received))
     }
 
-    /// Returns the id for a new stream of lines. Pass it to [`end_stream`](Self::end_stream) after
-    /// the last line.
+    /// Returns the id for a new stream of lines. After the last line, pass it to
+    /// [`end_stream`](Self::end_stream) or [`abort_stream`](Self::abort_stream).
     #[must_use]
     pub fn new_stream_id() -> StreamId {
         static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -147,6 +147,12 @@ impl ListClient {
     /// Lets the gateway forget `stream`, once the submitted lines have their outcomes.
     pub async fn end_stream(&self, stream: StreamId) {
         self.gateway.tell(Call::EndStream(stream)).await;
+    }
+
+    /// Like [`end_stream`](Self::end_stream), but fails the lines that the gateway has not accepted
+    /// yet.
+    pub async fn abort_stream(&self, stream: StreamId) {
+        self.gateway.tell(Call::AbortStream(stream)).await;
     }
 
     /// Waits for the gateway's reply to a write.

@@ -61,6 +61,15 @@ impl Task {
         }
     }
 
+    /// Fails the waiting lines of `stream`, and ends it.
+    pub(super) fn on_stream_abort(&mut self, stream: StreamId) {
+        let waiting = self.waiting_streams.0.remove(&stream);
+        for line in waiting.into_iter().flat_map(|waiting| waiting.lines) {
+            crate::send_reply(line.reply, Err(TooManyInFlight::Waited));
+        }
+        self.gateway.end_stream(stream);
+    }
+
     /// Passes as many waiting lines to the gateway as it accepts. The streams take turns, beginning
     /// with the one that has waited longest.
     ///

@@ -51,6 +51,8 @@ pub enum Call {
     },
     /// No further line of this stream follows.
     EndStream(StreamId),
+    /// Like [`Call::EndStream`], but the lines that still wait for the gateway fail.
+    AbortStream(StreamId),
     /// Submits this request to the key-value store.
     Keys {
         /// The encoded request.
@@ -143,8 +145,8 @@ pub enum TooManyInFlight {
     /// The values of the commands in flight take too much memory.
     #[error("{0} bytes are in flight; this request would exceed client.in_flight_bytes_max")]
     Bytes(usize),
-    /// A line of a stream has waited too long for other commands to finish.
-    #[error("the line has waited until its timeout for other writes to finish")]
+    /// A line was still waiting for other commands at its timeout, or when its stream broke off.
+    #[error("the line has waited for other writes, which did not finish in time")]
     Waited,
 }
 
@@ -453,6 +455,7 @@ impl Task {
                 }
             }
             Call::EndStream(stream) => self.on_stream_end(stream),
+            Call::AbortStream(stream) => self.on_stream_abort(stream),
             Call::Keys { request, timeout, reply } => {
                 let change = Operation::Keys { request: request.clone() }.with_pass(pass);
                 match self.submit(now, change, request.len(), timeout) {
