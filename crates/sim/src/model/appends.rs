@@ -58,8 +58,9 @@ pub(super) fn a_stream_ends_with_its_first_failed_line() {
     small.deliver(&in_transit);
     small.run();
 
-    assert!(small.log.count() == 0, "a stream continues after a gap");
-    assert_eq!(small.outcomes, [Outcome::NotApplied, Outcome::OutOfOrder, Outcome::OutOfOrder]);
+    let expected = [Outcome::NotApplied, Outcome::OutOfOrder, Outcome::OutOfOrder];
+    assert!(small.outcomes == expected, "a stream continues after a gap");
+    assert_eq!(small.log.count(), 0);
 }
 
 pub(super) fn guards_wait_for_their_format() {
