@@ -1,7 +1,7 @@
 //! The lines of a stream are appended in their order, or the stream ends with an error.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::layout::{apart, processes};
@@ -30,8 +30,9 @@ fn lose_a_line_with_the_leader(format_max: u64) {
         config.cluster.format_max = format_max;
         config.election.timeout_ms = 2000;
         config.client.timeout_ms = 120_000;
-        config.client.retry_ms = 60_000;
+        config.client.retry_ms = 40_000;
     });
+    cluster.deadline = Instant::now() + Duration::from_secs(300);
     let names = processes(cluster.names());
     let mut network = Network::start(&mut cluster, &names);
     cluster.wait_for_format();
@@ -43,6 +44,7 @@ fn lose_a_line_with_the_leader(format_max: u64) {
     cluster.kill9(third);
     let (mut sender, mut answers) = open(&cluster, "", "", 1 << 20);
     answers.head();
+    sender.0.set_read_timeout(Some(Duration::from_secs(100))).unwrap();
 
     let announcements = Direction { from: successor.to_owned(), to: "client1".to_owned() };
     let silence = network.begin(&[announcements], Passage::Held);
@@ -52,8 +54,9 @@ fn lose_a_line_with_the_leader(format_max: u64) {
     cluster.kill9(&leader);
     cluster.poll("the successor leads", || cluster.leader_of(&[successor.to_owned()]));
     sender.send(b"2\n");
-    // Give line 2 the time to be chosen.
-    thread::sleep(Duration::from_millis(500));
+    // Give line 2 the time to be chosen, and the leader the time to hear that it is delivered.
+    // Otherwise the leader ignores the next attempt, and the line waits for its long retry timer.
+    thread::sleep(Duration::from_secs(2));
     network.heal(silence);
     sender.send(b"3\n");
     sender.finish();

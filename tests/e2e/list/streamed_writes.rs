@@ -26,7 +26,7 @@ const IN_FLIGHT_MAX: u64 = 256;
 const STALL: Duration = Duration::from_secs(1);
 
 /// What the caller sends.
-pub(super) struct Sender(TcpStream);
+pub(super) struct Sender(pub(super) TcpStream);
 
 /// What the node answers.
 pub(super) struct Answers {
