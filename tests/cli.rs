@@ -343,27 +343,15 @@ async fn read_prints_a_value_a_line() {
     let url = node.url();
     let output = paxosd(&["read", "--from", "3", "--limit", "9", "--stale", "--url", &url]).await;
     assert_eq!((code(&output), out(&output)), (0, "\"a\\nb\"\n1.10\n{\"k\":[1, 2]}\n"));
-    let output = paxosd(&["read", "-o", "json", "--url", &format!("{url}/client1/")]).await;
+    let output =
+        paxosd(&["read", "--limit", "3", "-o", "json", "--url", &format!("{url}/client1/")]).await;
     assert_eq!((code(&output), out(&output)), (0, &*format!("{page}\n")));
     let paths: Vec<String> = node.heard().into_iter().map(|heard| heard.path).collect();
     assert!(
         paths[0].starts_with("/read?from=3&limit=9&consistency=stale&timeout_ms="),
         "{paths:?}"
     );
-    assert!(paths[1].starts_with("/client1/read?timeout_ms="), "{paths:?}");
-}
-
-#[tokio::test]
-async fn read_says_what_it_leaves_out_on_standard_error_alone() {
-    let page = r#"{"values":[1,2],"first_index":8,"next_index":10,"delivered_index":9}"#;
-    let node = StandIn::start(&[(200, page)]).await;
-    let output = paxosd(&["read", "--url", &node.url()]).await;
-    assert_eq!((code(&output), out(&output)), (0, "1\n2\n"));
-    assert!(err(&output).contains("7 older values are not shown; use --all"), "{}", err(&output));
-    for more in [&["--limit", "2"][..], &["--from", "8"], &["-o", "json"]] {
-        let output = paxosd(&[&["read", "--url", &node.url()], more].concat()).await;
-        assert_eq!((code(&output), err(&output)), (0, ""), "{more:?}");
-    }
+    assert!(paths[1].starts_with("/client1/read?limit=3&timeout_ms="), "{paths:?}");
 }
 
 #[tokio::test]
@@ -391,8 +379,7 @@ async fn followed_values_come_once_each_and_nodes_that_are_away_are_waited_for()
     };
     let pages = [page(7, "7", 7), page(7, "7", 7), page(8, "8", 8), page(9, "9", 9)];
     let node = StandIn::start(&[
-        // It asks for the newest index, and whether a restore has skipped it.
-        (200, &pages[0]),
+        // It first asks for the newest index.
         (200, &pages[0]),
         (200, &pages[1]),
         (503, r#"{"detail":"no learner answers"}"#),
@@ -408,7 +395,7 @@ async fn followed_values_come_once_each_and_nodes_that_are_away_are_waited_for()
     assert!(told.starts_with("paxosd: no learner answers (503 "), "{told}");
     assert!(told.contains("\n  waiting for a node that answers\npaxosd: a node answers"), "{told}");
     let paths: Vec<String> = node.heard().into_iter().map(|heard| heard.path).collect();
-    assert!(paths[6].contains("from=9&") && paths[6].contains("&after=9&"), "{paths:?}");
+    assert!(paths[5].contains("from=9&") && paths[5].contains("&after=9&"), "{paths:?}");
 }
 
 #[tokio::test]
@@ -417,7 +404,7 @@ async fn followed_values_of_a_log_that_begins_again_are_an_error() {
         format!(r#"{{"values":[1],"first_index":{newest},"delivered_index":{newest}}}"#)
     };
     let (old, new) = (&*page(7), &*page(2));
-    let node = StandIn::start(&[(200, old), (200, old), (200, old), (503, "{}"), (200, new)]).await;
+    let node = StandIn::start(&[(200, old), (200, old), (503, "{}"), (200, new)]).await;
     let output = paxosd(&["read", "--follow", "--limit", "1", "--url", &node.url()]).await;
     assert_eq!((code(&output), out(&output)), (1, "1\n"));
     assert!(err(&output).contains("the newest value has index 2, but"), "{}", err(&output));
@@ -440,10 +427,14 @@ async fn a_named_node_is_asked_by_the_call_of_its_role() {
     let page = r#"{"values":["a"],"first_index":3}"#;
     let node = StandIn::start(&[(200, page)]).await;
     let file = api_cluster_file(dir.path(), [None, None, Some(node.address.port)]);
-    let args = ["read", "--node", "learner1", "--numbered", "--config", &file];
+    let args = ["read", "--node", "learner1", "--limit", "1", "--numbered", "--config", &file];
     let output = paxosd(&args).await;
     assert_eq!((code(&output), out(&output)), (0, "3\t\"a\"\n"), "{}", err(&output));
-    assert!(node.heard()[0].path.starts_with("/get-values?timeout_ms="), "{:?}", node.heard());
+    assert!(
+        node.heard()[0].path.starts_with("/get-values?limit=1&timeout_ms="),
+        "{:?}",
+        node.heard()
+    );
 }
 
 #[tokio::test]
@@ -593,7 +584,7 @@ async fn in_time<T>(line: impl Future<Output = std::io::Result<T>>) -> T {
 
 #[tokio::test]
 async fn the_environment_names_endpoints_too() {
-    let node = StandIn::start(&[(200, r#"{"values":[7]}"#)]).await;
+    let node = StandIn::start(&[(200, r#"{"values":[7],"first_index":1}"#)]).await;
     let list = format!("{},{}", nobody(), node.url());
     let output = program(&["read"]).env("PAXOSD_ENDPOINTS", list).output().await.unwrap();
     assert_eq!((code(&output), out(&output)), (0, "7\n"));

@@ -779,11 +779,13 @@ paths:
           in: query
           description: Wait until this index is delivered.
           schema: {$ref: "#/components/schemas/Count"}
-        - &unnamed
+        - &filter
           name: filter
           in: query
-          description: Leaves out the values that have a name.
-          schema: {enum: [unnamed]}
+          description: >-
+            By default, the events of callers that are limited to prefixes are left out. `all`
+            includes them, and `unnamed` leaves out all events.
+          schema: {enum: [all, unnamed]}
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/timeout"
@@ -794,11 +796,11 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [values, first_index, next_index, delivered_index, consistency]
+                required: [values, first_index, next_index, delivered_index, consistency, has_more]
                 properties:
                   values: {type: array, items: {}}
                   keys:
-                    description: The names of the values in this range that have one.
+                    description: The names of the values that have one.
                     type: array
                     items:
                       type: object
@@ -812,7 +814,16 @@ paths:
                   delivered_index: {$ref: "#/components/schemas/Count"}
                   consistency: {enum: [linearizable, stale]}
                   history: {type: string, description: It changes with each restore.}
-                  last_request_id: {type: string, description: The write of the last value.}
+                  last_request_id: {type: string, description: The write before `next_index`.}
+                  has_more: {type: boolean, description: Whether the list has later values.}
+                  has_older: {const: true, description: The list has earlier values.}
+                  omitted:
+                    description: How many values the filter has left out, if any.
+                    $ref: "#/components/schemas/Count"
+                  indices:
+                    description: The index of each value, if some are left out.
+                    type: array
+                    items: {$ref: "#/components/schemas/Count"}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
   /get-values:
@@ -860,7 +871,12 @@ paths:
           in: query
           description: A stream sends the event `caught-up` after the values that already exist.
           schema: {type: boolean}
-        - *unnamed
+        - &list-progress
+          name: progress_ms
+          in: query
+          description: A quiet stream sends the event `progress` this often, from 250 ms to 15 s.
+          schema: {$ref: "#/components/schemas/Count"}
+        - *filter
         - $ref: "#/components/parameters/lastEventId"
       responses:
         "200":
@@ -912,12 +928,18 @@ paths:
         - {name: key, in: query, description: Only this name., schema: {type: string}}
         - name: from
           in: query
-          description: The first index. By default the oldest one, and for a stream the next one.
-          schema: {$ref: "#/components/schemas/Count"}
+          description: >-
+            The first index, or `oldest` for what retention has left. By default, a page begins
+            with the first event, and fails if it may be deleted. A stream begins with the next one.
+          schema: {anyOf: [{$ref: "#/components/schemas/Count"}, {const: oldest}]}
         - *cursor
         - name: since
           in: query
           description: Leaves out the events from before this time.
+          schema: {type: string, format: date-time}
+        - name: until
+          in: query
+          description: A page leaves out the events from this time on.
           schema: {type: string, format: date-time}
         - name: last
           in: query
@@ -926,10 +948,13 @@ paths:
         - {name: reverse, in: query, description: Newest event first., schema: {type: boolean}}
         - name: complete
           in: query
-          description: Fail with 410 if retention may have deleted some of the events.
+          description: >-
+            Fail with 410 if retention may have deleted some of the events. This is the default,
+            except with `from=oldest`, `last` and `reverse`.
           schema: {type: boolean}
         - *cursors
         - *caught-up
+        - *list-progress
         - name: wait_ms
           in: query
           description: How long a page waits for an event, up to 50 s.
@@ -942,13 +967,13 @@ paths:
         - $ref: "#/components/parameters/lastEventId"
       responses:
         "200":
-          description: A page can be empty before the end of the list. Continue with its `cursor`.
+          description: A page. While it `has_more`, continue with its `cursor`.
           content:
             text/event-stream: {}
             application/json:
               schema:
                 type: object
-                required: [events, next_index, delivered_index, cursor]
+                required: [events, next_index, delivered_index, cursor, has_more]
                 properties:
                   events:
                     type: array
@@ -966,7 +991,11 @@ paths:
                   oldest_index:
                     description: Where the list begins. Above 1, older values are deleted.
                     $ref: "#/components/schemas/Count"
-                  more: {type: boolean, description: "In reverse, whether older events may follow."}
+                  has_more: {type: boolean, description: Whether further events may follow.}
+                  more: {type: boolean, description: "In reverse, the same as `has_more`."}
+                  reached_cut:
+                    description: Whether the read reaches back to values that are deleted.
+                    type: boolean
                   cursor: {type: string}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
@@ -975,7 +1004,7 @@ paths:
       operationId: getResponses
       summary: The newest values that were written through this node
       tags: [list]
-      parameters: [*unnamed]
+      parameters: [*filter]
       responses:
         "200":
           description: The values.
@@ -985,6 +1014,7 @@ paths:
                 type: object
                 required: [responses]
                 properties:
+                  omitted: {$ref: "#/components/schemas/Count"}
                   responses:
                     type: array
                     items:

@@ -19,6 +19,9 @@ const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest timeout that a caller can request. A longer one is probably in the wrong unit.
 const REQUESTED_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
+/// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
+const PROGRESS_INTERVAL_MS_RANGE: (u64, u64) = (250, 15_000);
+
 /// Reads the body of a request that must be declared as JSON, up to `limits.request_bytes`.
 pub(super) async fn read_json_body(
     config: &Config,
@@ -110,6 +113,12 @@ pub(super) fn millis_option(query: Query<'_>, name: &str) -> Result<Option<u64>,
     })
 }
 
+/// Parses `?progress_ms=`, the time after which a quiet stream reports its position.
+pub(super) fn progress_ms(query: Query<'_>) -> Result<Option<u64>, Problem> {
+    let (lowest, highest) = PROGRESS_INTERVAL_MS_RANGE;
+    Ok(millis_option(query, "progress_ms")?.map(|ms| ms.clamp(lowest, highest)))
+}
+
 /// Returns the keys that `?key=` or `?prefix=` selects, or all keys if the query has neither.
 pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
     match (query.bytes("key"), query.bytes("prefix")) {
@@ -128,8 +137,16 @@ pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
 /// 400 if the id is not a number. Starting somewhere else would skip events.
 pub(super) fn first_event_id<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
     let from = Query::of(request.uri()).parse("from")?;
+    Ok(id_after_last_event(request)?.or(from))
+}
+
+/// Returns the id after `Last-Event-ID`, or `None` if the request does not have that header.
+///
+/// # Errors
+/// 400 if the id is not a number.
+pub(super) fn id_after_last_event<B>(request: &Request<B>) -> Result<Option<u64>, Problem> {
     if last_event_id(request).is_none() {
-        return Ok(from);
+        return Ok(None);
     }
     let last = sse::last_event_id(request.headers()).ok_or_else(|| {
         Problem::bad_request("Bad Last-Event-ID").hint("send the id of the last event: a number")

@@ -38,7 +38,7 @@ impl Client {
     pub fn consume(&self, name: impl AsRef<[u8]>, prefix: impl AsRef<[u8]>) -> Consumer {
         let [name, prefix] = [name.as_ref(), prefix.as_ref()].map(Bytes::copy_from_slice);
         let client = self.with_stale_reads(false);
-        Consumer { client, position_key: name, prefix, must_be_complete: false, reader: None }
+        Consumer { client, position_key: name, prefix, must_be_complete: true, reader: None }
     }
 }
 
@@ -92,9 +92,15 @@ pub struct EventBatch {
 
 impl Consumer {
     /// Makes a consumer without a stored position fail with [`ErrorKind::Gone`] if retention has
-    /// deleted the oldest values. Otherwise it starts at the oldest event that is left.
+    /// deleted the oldest values. This is the default.
     pub fn complete(self) -> Self {
         Self { must_be_complete: true, ..self }
+    }
+
+    /// Makes a consumer without a stored position start at the oldest event that is left, even if
+    /// retention has deleted older ones.
+    pub fn start_at_oldest(self) -> Self {
+        Self { must_be_complete: false, ..self }
     }
 
     /// Waits for the next events after the stored position. Returns the same events again until
@@ -102,8 +108,8 @@ impl Consumer {
     /// error.
     ///
     /// Fails as [`Events::next_page`] does. To skip events that were deleted or lost, write the
-    /// cursor of a later page into the consumer's key, or delete the key to start at the oldest
-    /// event.
+    /// cursor of a later page into the consumer's key, or delete the key and use
+    /// [`start_at_oldest`](Self::start_at_oldest).
     pub async fn next(&mut self) -> Result<EventBatch> {
         loop {
             let is_freshly_loaded = self.reader.is_none();
@@ -172,7 +178,7 @@ impl Consumer {
         let events = self.client.events(&self.prefix).with_page_limit(BATCH_EVENTS_MAX).follow();
         let Some(key) = self.client.get(&self.position_key).await? else {
             return Ok(PositionedReader {
-                events: if self.must_be_complete { events.complete() } else { events },
+                events: if self.must_be_complete { events } else { events.start_at_oldest() },
                 position_key_revision: 0,
                 stored_index: 0,
                 loaded_at: Instant::now(),

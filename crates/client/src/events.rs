@@ -11,6 +11,9 @@ use crate::values::{LONG_POLL_TIMEOUT_MAX, LONG_POLL_TIMEOUT_MIN};
 use crate::wire::url_encode;
 use crate::{Client, Error, ErrorKind, EventsPage, Op, Response, Result, Txn, TxnResult};
 
+/// The nodes' default for the number of events in a page.
+const PAGE_EVENTS_DEFAULT: usize = 1000;
+
 /// The last second of the year 9999, after which RFC 3339 has no times.
 const UNIX_TIME_MAX: Duration = Duration::from_secs(253_402_300_799);
 
@@ -40,6 +43,9 @@ impl Client {
 
     /// Returns a reader of the events whose names begin with `prefix`, starting at the oldest
     /// event. [`Client::append_event`] and [`Op::event`] append events.
+    ///
+    /// The reader fails if retention may have deleted some of the events, unless you say where it
+    /// starts, for example with [`Events::start_at_oldest`].
     pub fn events(&self, prefix: impl AsRef<[u8]>) -> Events {
         Events::new(self, "prefix", prefix.as_ref())
     }
@@ -68,10 +74,17 @@ pub struct Events {
     last_count: Option<usize>,
     /// The time before which events are left out, in the format of RFC 3339.
     since: Option<String>,
+    /// The time from which on events are left out, in the same format.
+    until: Option<String>,
+    /// How many more events the reader may return.
+    events_left: usize,
+    /// The maximum number of events in a page.
+    page_events_max: usize,
     /// Whether the reader moves from newer events to older ones.
     is_reverse: bool,
-    /// Whether the reader fails if retention may have deleted some of its events.
-    must_be_complete: bool,
+    /// Whether the reader fails if retention may have deleted some of its events. `None` for the
+    /// default, which depends on where the reader starts.
+    must_be_complete: Option<bool>,
     /// Whether the reader waits for new events at the end of the list, instead of ending.
     follows_list_end: bool,
     /// The newest index of the list when the first page was read. The reader ends there, unless it
@@ -100,8 +113,11 @@ impl Events {
             cursor: None,
             last_count: None,
             since: None,
+            until: None,
+            events_left: usize::MAX,
+            page_events_max: PAGE_EVENTS_DEFAULT,
             is_reverse: false,
-            must_be_complete: false,
+            must_be_complete: None,
             follows_list_end: false,
             last_index_at_start: None,
             has_ended: false,
@@ -113,6 +129,12 @@ impl Events {
     /// Makes the reader start at this index of the list of values.
     pub fn from(self, index: u64) -> Self {
         Self { start_index: Some(index), cursor: None, ..self }
+    }
+
+    /// Makes the reader return the events that are left, if retention has deleted older ones.
+    /// [`EventsPage::reached_cut`] then says so.
+    pub fn start_at_oldest(self) -> Self {
+        Self { must_be_complete: Some(false), ..self }
     }
 
     /// Continues after the page that had this [`EventsPage::cursor`].
@@ -127,8 +149,17 @@ impl Events {
 
     /// Leaves out the events whose [`time`](crate::Event::time) is before `time`.
     pub fn since(self, time: SystemTime) -> Self {
-        let time = time.clamp(SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + UNIX_TIME_MAX);
-        Self { since: Some(humantime::format_rfc3339_millis(time).to_string()), ..self }
+        Self { since: Some(rfc3339(time)), ..self }
+    }
+
+    /// Leaves out the events whose [`time`](crate::Event::time) is `time` or later.
+    pub fn until(self, time: SystemTime) -> Self {
+        Self { until: Some(rfc3339(time)), ..self }
+    }
+
+    /// Reads at most `events_max` events in total.
+    pub fn limit(self, events_max: usize) -> Self {
+        Self { events_left: events_max, ..self }
     }
 
     /// Reads from the newest event, or from the reader's position, towards the oldest event. The
@@ -138,9 +169,10 @@ impl Events {
     }
 
     /// Makes the reader fail with [`ErrorKind::Gone`] if retention has deleted values that may have
-    /// been among its events. Otherwise only [`EventsPage::oldest_index`] shows that.
+    /// been among its events. That is the default, except with [`last`](Self::last) and
+    /// [`reverse`](Self::reverse), which only set [`EventsPage::reached_cut`].
     pub fn complete(self) -> Self {
-        Self { must_be_complete: true, ..self }
+        Self { must_be_complete: Some(true), ..self }
     }
 
     /// Returns whether the reader has returned all events that existed when it read its first page.
@@ -161,10 +193,7 @@ impl Events {
     }
 
     pub(crate) fn with_page_limit(self, events_max: usize) -> Self {
-        Self {
-            page_request: self.page_request.with_query_parameter("limit", Some(events_max)),
-            ..self
-        }
+        Self { page_events_max: events_max, ..self }
     }
 
     /// Returns the next page, which may be empty, or `None` at the end. After an error, or if you
@@ -174,13 +203,14 @@ impl Events {
     /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost values that the
     /// reader had already passed.
     pub async fn next_page(&mut self) -> Result<Option<Response<EventsPage>>> {
-        if self.has_ended && (self.is_reverse || !self.follows_list_end) {
+        if self.events_left == 0 || self.has_ended && (self.is_reverse || !self.follows_list_end) {
             return Ok(None);
         }
         // If the caller cancelled the previous `next_page` future, ask the node to respond at once
         // instead of waiting for new events. Otherwise a caller that always cancels the long poll
         // would never advance the cursor.
-        let waits = self.follows_list_end && std::mem::take(&mut self.may_long_poll);
+        let waits =
+            self.follows_list_end && !self.is_reverse && std::mem::take(&mut self.may_long_poll);
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
         let call = self.next_page_request().with_query_parameter("wait_ms", wait_ms);
         let page: Response<EventsPage> = loop {
@@ -197,15 +227,16 @@ impl Events {
         self.cursor = Some(page.cursor.clone());
         self.may_long_poll = true;
         let last_index = *self.last_index_at_start.get_or_insert(page.delivered_index);
-        self.has_ended = if self.is_reverse { !page.more } else { page.next_index > last_index };
+        self.has_ended = !page.has_more() || !self.is_reverse && page.next_index > last_index;
+        self.events_left = self.events_left.saturating_sub(page.events.len());
         Ok(Some(page))
     }
 
     fn next_page_request(&self) -> Call {
-        let is_plain = self.last_count.is_none() && self.since.is_none() && !self.is_reverse;
-        // Older nodes ignore `complete`, but they too refuse to read from a deleted index.
-        let needs_first = self.must_be_complete && is_plain && self.cursor.is_none();
-        let from = self.start_index.or(needs_first.then_some(1));
+        let from = self.start_index;
+        // Name the default too, because that of a node before 0.6.0 is a partial result.
+        let is_replay = self.last_count.is_none() && !self.is_reverse;
+        let limit = self.events_left.min(self.page_events_max);
         let cursor = self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes()));
         self.page_request
             .clone()
@@ -213,9 +244,16 @@ impl Events {
             .with_query_parameter("cursor", cursor)
             .with_query_parameter("last", self.last_count.filter(|_| from.is_none()))
             .with_query_parameter("since", self.since.as_ref())
+            .with_query_parameter("until", self.until.as_ref())
+            .with_query_parameter("limit", (limit < PAGE_EVENTS_DEFAULT).then_some(limit))
             .with_query_parameter("reverse", self.is_reverse.then_some(true))
-            .with_query_parameter("complete", (self.must_be_complete && !is_plain).then_some(true))
+            .with_query_parameter("complete", Some(self.must_be_complete.unwrap_or(is_replay)))
     }
+}
+
+fn rfc3339(time: SystemTime) -> String {
+    let time = time.clamp(SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + UNIX_TIME_MAX);
+    humantime::format_rfc3339_millis(time).to_string()
 }
 
 /// Returns the index of the event that a transaction with one append has stored.

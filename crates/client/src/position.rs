@@ -46,10 +46,18 @@ impl LastReadValue {
             return Ok(None);
         }
         let mut index = self.index;
+        let mut filter = None;
         let page = loop {
             let call = client.list_read_call(Some(index)).with_query_parameter("limit", Some(1));
+            let call = call.with_query_parameter("filter", filter);
             let page: Result<Response<ValuesPage>> =
                 client.call(call.with_stale_consistency(client.allows_stale_reads)).await;
+            // The page has gone past an omitted value. Ask for all values only now, because a node
+            // before 0.6.0 refuses that option.
+            if filter.is_none() && page.as_ref().is_ok_and(|page| page.omitted > 0) {
+                filter = Some("all");
+                continue;
+            }
             // A restore leaves a gap of skipped indices. If the position is in such a gap, look for
             // the value just before the gap.
             match page.as_ref().err().and_then(Error::skipped) {

@@ -29,6 +29,9 @@ const PAGE_VALUES_MAX: u64 = 1000;
 /// factor after a page was too large.
 const PAGE_SIZE_FACTOR: u64 = 8;
 
+/// The search for the newest values reads at most this many more indices than it still needs.
+const SEARCHED_EXTRA_VALUES_MAX: u64 = 1 << 20;
+
 /// How long a reader keeps retrying when no node responds. After `Values::follow`, there is no such
 /// limit.
 const RETRY_DURING_OUTAGE_MAX: Duration = Duration::from_secs(30);
@@ -42,14 +45,15 @@ pub(crate) const LONG_POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns a reader of the replicated list of values that starts at the index `from`. The first
-    /// value has the index 1.
+    /// value has the index 1. The reader leaves out the events of callers that are limited to
+    /// prefixes, unless you call [`Values::unfiltered`].
     pub fn values(&self, from: u64) -> Values {
         Values {
             client: self.clone(),
             next_index: from.max(1),
-            end_index: u64::MAX,
+            values_left: u64::MAX,
             follows_list_end: false,
-            omits_named: false,
+            filter: None,
             next_page_length: FIRST_PAGE_VALUES,
             page_length_max: PAGE_VALUES_MAX,
             last_index_at_start: None,
@@ -97,12 +101,12 @@ pub struct Values {
     client: Client,
     /// The index of the next value to read.
     next_index: u64,
-    /// The index at which to stop, exclusive.
-    end_index: u64,
+    /// How many more values the reader may return.
+    values_left: u64,
     /// Whether the reader waits for new values at the end of the list, instead of ending.
     follows_list_end: bool,
-    /// Whether the reader leaves out the values that have a name.
-    omits_named: bool,
+    /// The value of the option `filter`, or `None` for the nodes' default.
+    filter: Option<&'static str>,
     /// How many values to ask for next.
     next_page_length: u64,
     /// The upper bound for `next_page_length`. Lowered when the nodes refuse a page with more
@@ -118,9 +122,9 @@ pub struct Values {
 }
 
 impl Values {
-    /// Reads at most `values_max` values in total.
+    /// Reads at most `values_max` values in total. Omitted values do not count.
     pub fn limit(self, values_max: u64) -> Self {
-        Self { end_index: self.next_index.saturating_add(values_max), ..self }
+        Self { values_left: values_max, ..self }
     }
 
     /// Makes the reader wait for new values instead of ending at the newest one. It also keeps
@@ -136,10 +140,16 @@ impl Values {
         Self { client: client.with_separate_preferred_node(), follows_list_end: true, ..self }
     }
 
-    /// Leaves out the values that have a name, which are [events](Client::events). Those values
-    /// still count towards a [`limit`](Self::limit). This needs nodes of 0.5.0 or later.
+    /// Leaves out all values that have a name, which are [events](Client::events).
     pub fn unnamed(self) -> Self {
-        Self { omits_named: true, ..self }
+        Self { filter: Some("unnamed"), ..self }
+    }
+
+    /// Also returns the events of callers that are limited to prefixes. Such a caller cannot append
+    /// plain values, so check [`ValuesPage::keys`] before you trust a value. This needs nodes of
+    /// 0.6.0 or later.
+    pub fn unfiltered(self) -> Self {
+        Self { filter: Some("all"), ..self }
     }
 
     /// Continues an earlier reader, so that a restore between the two readers is detected too.
@@ -158,8 +168,8 @@ impl Values {
         self.next_index
     }
 
-    /// Returns the next page, or `None` at the end. The first page may be empty. After an error, or
-    /// if you drop this future, the next call requests the same page again.
+    /// Returns the next page, or `None` at the end. A page may be empty. After an error, or if you
+    /// drop this future, the next call requests the same page again.
     ///
     /// Fails with [`ErrorKind::Gone`] if the next values were deleted: see [`Values::skip_gap`].
     /// After a restore, fails with [`ErrorKind::ListReplaced`] if the list no longer has a value
@@ -182,10 +192,12 @@ impl Values {
         }
         self.last_index_at_start.get_or_insert(page.delivered_index);
         let is_empty = page.next_index() == page.first_index;
-        if is_empty && !self.follows_list_end {
-            self.end_index = self.next_index;
-        }
-        self.adapt_page_size(page.next_index() - self.next_index, page.json().len());
+        self.values_left = if is_empty && !self.follows_list_end {
+            0
+        } else {
+            self.values_left.saturating_sub(page.value_count())
+        };
+        self.adapt_page_size(page.value_count(), page.json().len());
         self.next_index = page.next_index();
         if !is_empty {
             self.last_read_value = LastReadValue::after(&page);
@@ -198,11 +210,6 @@ impl Values {
     pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
         let gap = self.next_index
             ..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next_index)?;
-        // If no page was read yet, raise `end_index` by the number of deleted values. The caller's
-        // limit then counts from the oldest value that still exists.
-        if self.last_index_at_start.is_none() {
-            self.end_index = self.end_index.saturating_add(gap.end - gap.start);
-        }
         self.next_index = gap.end;
         Some(gap)
     }
@@ -211,7 +218,7 @@ impl Values {
     #[doc(hidden)]
     pub async fn skip_to_last(&mut self, count: u64) -> Result<()> {
         let page = loop {
-            match self.client.read(None, Some(1)).await {
+            match self.client.call::<ValuesPage>(self.request_for(None, None, 1)).await {
                 Err(error) if self.follows_list_end && error.is_temporary() => {
                     self.outage.record_failure(&self.client, &error)
                 }
@@ -220,21 +227,80 @@ impl Values {
             sleep(RETRY_PAUSE).await;
         };
         self.outage.record_success(&self.client);
-        let newest = page.delivered_index;
-        self.last_index_at_start = Some(newest);
-        self.next_index = newest.saturating_sub(count) + 1;
+        self.last_index_at_start = Some(page.delivered_index);
+        let start = match count.checked_sub(page.value_count()) {
+            Some(missing) if count > 0 => self.start_before(page.first_index, missing).await?,
+            Some(_) | None => page.delivered_index + 1,
+        };
+        self.next_index = start;
         self.last_read_value =
-            LastReadValue::after(&page).filter(|position| position.precedes(self.next_index));
-        // A restore can leave a gap of indices without values. If the start falls into such a gap,
-        // move it back, so that the reader still returns `count` values.
-        while (2..=newest).contains(&self.next_index) {
-            let page: Result<Response<ValuesPage>> = self.client.call(self.page_request(1)).await;
-            let gap =
-                page.err().and_then(|it| it.skipped()).filter(|gap| gap.contains(&self.next_index));
-            let Some(gap) = gap else { break };
-            self.next_index = gap.start.saturating_sub(gap.end - self.next_index).max(1);
-        }
+            LastReadValue::after(&page).filter(|position| position.precedes(start));
         Ok(())
+    }
+
+    /// Returns the index from which the reader gets `count` values before `end`, or 1 if there are
+    /// fewer. Only reading shows how many indices are omitted, or were skipped by a restore.
+    async fn start_before(&mut self, mut end: u64, mut count: u64) -> Result<u64> {
+        let mut extra = 0;
+        // Once all earlier values are wanted, there is nothing to count.
+        while (1..end).contains(&count) {
+            let start = end.saturating_sub(count.saturating_add(extra)).max(1);
+            let (indices, older_end) = self.indices_in(start..end).await?;
+            for index in indices.into_iter().rev() {
+                count -= 1;
+                if count == 0 {
+                    return Ok(index);
+                }
+            }
+            end = older_end;
+            extra = (extra * PAGE_SIZE_FACTOR).clamp(1, SEARCHED_EXTRA_VALUES_MAX);
+        }
+        Ok(if count == 0 { end } else { 1 })
+    }
+
+    /// Returns the indices of the values that the reader gets in `range`, and the index before
+    /// which older values may exist.
+    async fn indices_in(&mut self, range: Range<u64>) -> Result<(Vec<u64>, u64)> {
+        let mut indices = Vec::new();
+        let mut older_end = range.start;
+        let mut next = range.start;
+        while next < range.end {
+            let count = self.next_page_length.min(range.end - next);
+            match self.client.call::<ValuesPage>(self.request_for(Some(next), None, count)).await {
+                Ok(page) if page.next_index() <= next => break,
+                Ok(page) => {
+                    indices.extend(page.indices().filter(|index| range.contains(index)));
+                    self.adapt_page_size(page.value_count(), page.json().len());
+                    next = page.next_index();
+                }
+                Err(error) if self.shrinks_page_after(&error, count) => {}
+                Err(error) => {
+                    let kept_from = error.problem().and_then(|problem| problem.oldest_index);
+                    let Some(kept_from) = kept_from.filter(|index| *index > next) else {
+                        return Err(error);
+                    };
+                    // Older values can precede the gap of a restore, but not deleted values.
+                    older_end = older_end.min(error.skipped().map_or(1, |gap| gap.start));
+                    next = kept_from;
+                }
+            }
+        }
+        Ok((indices, older_end))
+    }
+
+    /// Returns whether a request for `count` values may have failed because that is too many. If
+    /// so, the next request asks for fewer.
+    fn shrinks_page_after(&mut self, error: &Error, count: u64) -> bool {
+        // The cluster may be configured to return fewer values at once.
+        let is_refused = error.kind() == ErrorKind::Refused;
+        let shrinks = count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge);
+        if shrinks {
+            self.next_page_length = (count / PAGE_SIZE_FACTOR).max(1);
+            if is_refused {
+                self.page_length_max = self.next_page_length;
+            }
+        }
+        shrinks
     }
 
     /// Chooses the next number of values so that a page has about [`TARGET_PAGE_BYTES`]. The last
@@ -251,7 +317,7 @@ impl Values {
         loop {
             let last =
                 self.last_index_at_start.filter(|_| !self.follows_list_end).unwrap_or(u64::MAX);
-            let left = self.end_index.min(last.saturating_add(1)).saturating_sub(self.next_index);
+            let left = last.saturating_add(1).saturating_sub(self.next_index).min(self.values_left);
             if left == 0 {
                 return Ok(None);
             }
@@ -264,18 +330,10 @@ impl Values {
                 return page.map(Some);
             };
             if let Some(gap) = error.skipped().filter(|gap| self.can_skip_gap(gap)) {
-                self.end_index = self.end_index.saturating_add(gap.end - self.next_index);
                 self.next_index = gap.end;
                 continue;
             }
-            // The cluster may be configured to return fewer values at once.
-            let is_refused = error.kind() == ErrorKind::Refused;
-            if count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge) {
-                self.next_page_length = (count / PAGE_SIZE_FACTOR).max(1);
-                if is_refused {
-                    self.page_length_max = self.next_page_length;
-                }
-            } else {
+            if !self.shrinks_page_after(&error, count) {
                 self.check_retryable(error).await?;
                 sleep_until(began + RETRY_PAUSE).await;
             }
@@ -308,7 +366,6 @@ impl Values {
             // The reader has skipped a gap of unused indices that an earlier restore left. After
             // the new restore, those indices may hold values. Go back to them, and fail with a
             // temporary error so that the page is requested again.
-            self.end_index -= self.next_index - next;
             self.next_index = next;
             return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
         }
@@ -332,11 +389,16 @@ impl Values {
         // learner may return the value as soon as it has it, without asking a quorum.
         let after = (self.follows_list_end || self.last_index_at_start.is_some())
             .then_some(self.next_index);
-        let call =
-            self.client.list_read_call(Some(self.next_index)).with_query_parameter("after", after);
+        self.request_for(Some(self.next_index), after, count)
+    }
+
+    /// Builds the request for `count` values from the index `from` on, or for the newest ones. It
+    /// waits until the list has reached the index `after`.
+    fn request_for(&self, from: Option<u64>, after: Option<u64>, count: u64) -> Call {
+        let call = self.client.list_read_call(from).with_query_parameter("after", after);
         let mut call = call
             .with_stale_consistency(self.client.allows_stale_reads || after.is_some())
-            .with_query_parameter("filter", self.omits_named.then_some("unnamed"))
+            .with_query_parameter("filter", self.filter)
             .with_query_parameter("limit", Some(count));
         if count > 1 {
             call.response_bytes_max = PAGE_BYTES_MAX;

@@ -189,7 +189,7 @@ fn events_keep_their_names_through_a_repair_and_retention() {
     let oldest = cluster.poll("old values are deleted", oldest);
     let gone = cluster.node_caller("learner3").get("/events?prefix=1/&from=1").unwrap();
     assert_eq!((gone.status, &gone.json["oldest_index"]), (410, &json!(oldest)));
-    assert_events(&cluster, "", oldest);
+    assert_events(&cluster, "&from=oldest", oldest);
 }
 
 #[test]

@@ -69,7 +69,6 @@ fn one_call_appends_an_event_and_send_warns_of_a_name() {
         assert_eq!(client.post("/events", &wrong).unwrap().status, 400, "{wrong}");
     }
     assert_eq!(ok(&cluster, "events append carts/2 7 --json"), "ok: index 2\n");
-    assert_eq!(ok(&cluster, "events append"), "", "this reads the prefix `append`");
 
     let sent = client.post("/send", &event).unwrap().json;
     assert!(sent["index"] == 3 && sent["warning"].as_str().unwrap().contains("POST /events"));
@@ -275,8 +274,9 @@ pub(crate) fn read_all(client: &Caller, query: &str) -> Vec<Value> {
     loop {
         let page = client.get(&path).unwrap().json;
         events.extend_from_slice(page["events"].as_array().unwrap_or_else(|| panic!("{page}")));
+        // A node of 0.5.0 does not send `has_more`.
         let is_at_end = page["next_index"].as_u64() > page["delivered_index"].as_u64();
-        if !page["more"].as_bool().unwrap_or(!is_at_end) {
+        if !page["has_more"].as_bool().unwrap_or(!is_at_end) {
             return events;
         }
         path = format!("/events?{query}&cursor={}", page["cursor"].as_str().unwrap());

@@ -1,5 +1,6 @@
 //! The list of values: writes, reads, events and retention.
 
+mod complete_reads;
 pub(crate) mod events;
 mod line_order;
 mod memory;

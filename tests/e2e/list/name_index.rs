@@ -196,7 +196,9 @@ fn reads_equal_scan(cluster: &Cluster, learner: &str) -> Option<()> {
         let forwards: Vec<_> = list.iter().filter(is_selected).cloned().collect();
         let backwards = forwards.iter().rev().cloned().collect();
         let newest = forwards[forwards.len().saturating_sub(5)..].to_vec();
-        for (query, expected) in [("", forwards), ("reverse=true", backwards), ("last=5", newest)] {
+        for (query, expected) in
+            [("from=oldest", forwards), ("reverse=true", backwards), ("last=5", newest)]
+        {
             let events = read_all(&caller, &format!("{option}={name}&{query}"));
             (cluster.number(learner, "oldest_index")? == oldest).then_some(())?;
             let read = events.iter().map(|it| (it["index"].as_u64().unwrap(), it["value"].clone()));
@@ -211,7 +213,7 @@ fn reads_equal_scan(cluster: &Cluster, learner: &str) -> Option<()> {
 fn wait_until_indexed(cluster: &Cluster, learner: &str) {
     let caller = cluster.node_caller(learner);
     cluster.poll("the index is complete", || {
-        let page = caller.get("/events?key=none").ok()?.json;
+        let page = caller.get("/events?key=none&from=oldest").ok()?.json;
         let is_one_page = page["next_index"].as_u64()? > page["delivered_index"].as_u64()?;
         let metrics = caller.text("/metrics").ok()?;
         let needs_files = page["delivered_index"].as_u64()? >= BATCHES * BATCH_EVENTS;

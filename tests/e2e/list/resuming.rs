@@ -117,10 +117,10 @@ fn a_replay_says_that_its_beginning_is_deleted_or_fails() {
     });
     sleep(Duration::from_millis(5));
     append(&cluster, &["cart"]);
-    let time = page(&cluster, "key=cart")["events"][0]["time"].as_str().unwrap().to_owned();
+    let time = page(&cluster, "key=cart&last=1")["events"][0]["time"].as_str().unwrap().to_owned();
     assert_eq!(page(&cluster, &format!("since={time}&complete=true"))["events"][0]["key"], "cart");
 
-    assert!(page(&cluster, "key=cart")["oldest_index"].as_u64() > Some(1));
+    assert!(page(&cluster, "key=cart&from=oldest")["oldest_index"].as_u64() > Some(1));
     for query in
         ["key=cart", "key=cart&last=2", "key=cart&since=2020-01-01T00:00:00Z", "key=x&reverse=true"]
     {
@@ -131,7 +131,7 @@ fn a_replay_says_that_its_beginning_is_deleted_or_fails() {
         );
     }
     assert_eq!(page(&cluster, "key=cart&last=1&complete=true")["events"][0]["key"], "cart");
-    for options in ["", " --reverse"] {
+    for options in [" --last 2", " --reverse"] {
         let warned = command(&cluster, &format!("events cart{options}")).output().unwrap();
         assert!(warned.status.success() && warned.stdout.ends_with(b"\"cart\"\n"), "{warned:?}");
         assert!(String::from_utf8_lossy(&warned.stderr).contains("may be missing"), "{warned:?}");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::types::{AcceptorId, Ballot, Index, NodeId, Role};
 use paxosd_node::acceptor::AcceptorState;
+use paxosd_node::client::default_filter;
 use paxosd_node::gateway;
 use paxosd_node::learner::{KeyField, Wanted};
 use serde::Serialize;
@@ -143,8 +144,12 @@ impl AdminService {
         let newest = self.newest_values().await.unwrap_or_default();
         let older = newest.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
-        let values: Vec<_> = newest.iter().filter_map(raw_json).collect();
-        let keys: Vec<_> = newest.iter().map(|value| KeyField::split(&value.value).0).collect();
+        // These values are shown without their details, so they are filtered as in `/read`.
+        let filter = default_filter(&self.shared);
+        let shown = || newest.iter().filter(|value| !filter.omits(&value.value));
+        let values: Vec<_> = shown().filter_map(raw_json).collect();
+        let keys: Vec<_> = shown().map(|value| KeyField::split(&value.value).0).collect();
+        let omitted = newest.len() - keys.len();
         let learner = self.roles.learner.as_ref()?;
         let fault = learner.fault.borrow().clone();
         let directory = self.shared.peers.directory();
@@ -170,6 +175,7 @@ impl AdminService {
             "not_serving_because": fault,
         }));
         let state = state.with("recent_learned_values", &recent).with("shared_data", &values);
+        let state = if omitted > 0 { state.with("shared_data_omitted", &omitted) } else { state };
         let has_names = keys.iter().any(KeyField::is_present);
         Some(if has_names { state.with("shared_data_keys", &keys) } else { state })
     }

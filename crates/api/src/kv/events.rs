@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::event_text::SseEventBuffer;
 use super::{KvService, check_scope};
-use crate::request::{first_event_id, key_or_prefix, millis_option, timeout_of};
+use crate::request::{first_event_id, key_or_prefix, progress_ms, timeout_of};
 use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// The maximum number of text chunks that are queued for the connection.
@@ -26,9 +26,6 @@ const QUEUED_CHUNKS_MAX: usize = 1;
 /// watch starts at a future revision. After a longer silence, the stream checks whether this node
 /// is cut off from the leader.
 const EXPECTED_NOTICE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The lowest and highest value of `?progress_ms=`, the minimum time between two progress events.
-const PROGRESS_INTERVAL_MS_RANGE: (u64, u64) = (250, 15_000);
 
 impl KvService {
     /// Handles `GET /watch/keys`: streams the changes of one key, of a prefix, or of all keys.
@@ -42,9 +39,7 @@ impl KvService {
         check_scope(scope, |scope| scope.check_read(&keys))?;
         let from = first_event_id(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;
-        let progress_ms = millis_option(query, "progress_ms")?;
-        let progress_ms = progress_ms
-            .map(|ms| ms.clamp(PROGRESS_INTERVAL_MS_RANGE.0, PROGRESS_INTERVAL_MS_RANGE.1));
+        let progress_ms = progress_ms(query)?;
         let progress_interval = progress_ms.map_or(sse::HEARTBEAT, Duration::from_millis);
         let mut stream = self.kv.open_watches(false)?;
         stream.create(

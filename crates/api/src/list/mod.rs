@@ -5,6 +5,7 @@ mod events;
 mod guards;
 mod legacy;
 mod lines;
+mod older_learner;
 mod outcome;
 mod permissions;
 mod position;

@@ -5,18 +5,18 @@
 use std::time::Duration;
 
 use hyper::header::HeaderName;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response};
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::reads::Bookmark;
 use paxosd_core::resume::{ListState, Position, Refusal, Start};
 use paxosd_core::types::Index;
 use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::CallError;
-use paxosd_node::client::problem::RETRY;
 use serde_json::json;
 
 use super::ValuesService;
-use crate::request::{first_event_id, last_event_id};
+use super::older_learner::from_current_learner;
+use crate::request::{id_after_last_event, last_event_id};
 
 /// The response header that identifies the history of the list. Each restore begins a new one.
 const HISTORY_HEADER: HeaderName = HeaderName::from_static("paxos-history");
@@ -31,16 +31,19 @@ pub(super) struct Resumed {
     pub(super) next: Index,
     /// The list as the learner had it at that moment.
     pub(super) list: ListState,
+    /// Whether the reader has asked for events that retention may have deleted.
+    pub(super) reached_cut: bool,
     /// The digest of the value before `next`, if the reader's cursor has supplied it.
     known_digest: Option<u64>,
 }
 
 /// Returns the position that `request` names, or `None` if it names none. `Last-Event-ID` takes
-/// precedence over `?from=`, and that over `?cursor=`. `from` says what `?from=` means on this
-/// route.
+/// precedence over `?from=`, and that over `?cursor=`. `from` is the index in `?from=`, and
+/// `meaning` says what it means on this route.
 pub(super) fn parse_position<B>(
     request: &Request<B>,
-    from: fn(Index) -> Start,
+    from: Option<u64>,
+    meaning: fn(Index) -> Start,
 ) -> Result<Option<Position>, Problem> {
     let query = Query::of(request.uri());
     let last_id = last_event_id(request);
@@ -48,11 +51,11 @@ pub(super) fn parse_position<B>(
         return Ok(Some(Position { start: Start::Cursor(cursor), earlier: None }));
     }
     let cursor = query.parse("cursor")?;
-    let Some(index) = first_event_id(request)?.map(Index::new) else {
+    let Some(index) = id_after_last_event(request)?.or(from).map(Index::new) else {
         return Ok(cursor.map(|cursor| Position { start: Start::Cursor(cursor), earlier: None }));
     };
     let is_resumed = last_id.is_some() || query.flag("resumed", false)?;
-    let start = if is_resumed { Start::After(index.previous()) } else { from(index) };
+    let start = if is_resumed { Start::After(index.previous()) } else { meaning(index) };
     Ok(Some(Position { start, earlier: cursor }))
 }
 
@@ -73,21 +76,12 @@ pub(super) fn with_list_headers(list: &ListState, mut response: Response<Body>) 
     let history = list.history.to_string().try_into().ok();
     response.headers_mut().extend(history.map(|history| (HISTORY_HEADER, history)));
     response.headers_mut().insert(OLDEST_INDEX_HEADER, list.beginning().get().into());
-    response
+    from_current_learner(response)
 }
 
-/// Replaces the `response` of a learner that runs 0.4.0 or earlier by a temporary error. Call this
-/// if the request has an option that such a learner ignores or refuses. The client node has already
-/// checked the options, so a newer learner would not refuse them.
-pub(super) fn refuse_older_learner(response: &Response<Body>) -> Result<(), Problem> {
-    let has_ignored =
-        response.status().is_success() && !response.headers().contains_key(OLDEST_INDEX_HEADER);
-    if !has_ignored && response.status() != StatusCode::BAD_REQUEST {
-        return Ok(());
-    }
-    Err(Problem::unavailable("The learner does not know an option yet", RETRY)
-        .detail("an option of this read needs learners of 0.5.0 or later")
-        .hint("finish the upgrade of the learners"))
+/// Returns whether `response` comes from a list whose oldest values are deleted.
+pub(super) fn has_deleted_values(response: &Response<Body>) -> bool {
+    response.headers().get(OLDEST_INDEX_HEADER).is_some_and(|oldest| oldest != "1")
 }
 
 impl ValuesService {
@@ -119,12 +113,12 @@ impl ValuesService {
             .map_err(|refusal| self.refusal_error(refusal, &list, position))?;
         let known_digest =
             if let Start::Cursor(cursor) = position.start { Some(cursor.last) } else { None };
-        Ok(Resumed { next, list, known_digest })
+        Ok(Resumed { next, list, reached_cut: false, known_digest })
     }
 
     /// Returns the cursor of the position where a reader begins.
     pub(super) async fn cursor_at(&self, resumed: &Resumed, timeout: Duration) -> Bookmark {
-        let Resumed { next, list, known_digest } = resumed;
+        let Resumed { next, list, known_digest, .. } = resumed;
         let last = match known_digest {
             Some(digest) => *digest,
             // The previous value may be damaged, which may be why the reader begins after it.

@@ -5,12 +5,18 @@ use std::future::ready;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::reads::Filter;
 use paxosd_core::types::Index;
 use paxosd_http::Query;
 use paxosd_http::body::json_bytes;
 use paxosd_node::client::{ShortRead, UseHttp};
 
 use super::ListService;
+use super::older_learner::{
+    complete_page, complete_page_text, from_current_learner, is_from_older_learner,
+    refuse_older_learner,
+};
+use super::values::{parse_filter, parse_read_query};
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::{HttpResult, with_served_by_header};
 
@@ -24,6 +30,7 @@ impl ListService {
     pub(crate) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
+        let filter = parse_filter(query)?.unwrap_or_else(|| self.learners.default_filter());
         let path = || {
             let query = request.uri().query();
             query.map_or_else(|| "/get-values".to_owned(), |query| format!("/get-values?{query}"))
@@ -34,7 +41,10 @@ impl ListService {
             && !self.list.are_users_enabled()
         {
             let short = ShortRead::Values(reading);
-            let render = |body| Some(json_bytes(StatusCode::OK, body));
+            let render = |body| {
+                let page = complete_page_text(body, filter)?;
+                Some(from_current_learner(json_bytes(StatusCode::OK, page)))
+            };
             self.learners
                 .read_short_or_forward(short, timeout, render, || ready(Ok(path())))
                 .await?
@@ -43,6 +53,15 @@ impl ListService {
             let path = path();
             Box::pin(self.learners.forward(UseHttp::default(), &path, is_linearizable, timeout))
                 .await?
+        };
+        if filter == Filter::All {
+            parse_read_query(&self.settings.config(), query)?;
+            refuse_older_learner(&response)?;
+        }
+        let response = if is_from_older_learner(&response) {
+            Box::pin(complete_page(response, filter)).await?
+        } else {
+            response
         };
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }

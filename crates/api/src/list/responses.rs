@@ -10,13 +10,16 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use super::values::omits_named;
+use super::values::parse_filter;
 use crate::response::HttpResult;
 
 /// The response body of `GET /get-responses`.
 #[derive(Serialize)]
 struct ResponsesBody<'a> {
     responses: Vec<ResponseBody<'a>>,
+    /// How many values the filter has left out, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted: Option<usize>,
 }
 
 /// A delivered value in the response of `/get-responses`.
@@ -58,10 +61,11 @@ impl<'a> ResponseBody<'a> {
 
 impl ListService {
     pub(crate) fn get_responses(&self, query: Query<'_>) -> HttpResult {
-        let omits_named = omits_named(query)?;
-        let responses = self.list.responses_with_names();
-        let is_shown = |response: &ResponseBody<'_>| !(omits_named && response.key.is_present());
-        let responses = responses.iter().map(ResponseBody::of).filter(is_shown).collect();
-        Ok(json_response(StatusCode::OK, &ResponsesBody { responses }))
+        let filter = parse_filter(query)?.unwrap_or_else(|| self.learners.default_filter());
+        let all = self.list.responses_with_names();
+        let shown = all.iter().filter(|response| !filter.omits(&response.value));
+        let responses: Vec<_> = shown.map(ResponseBody::of).collect();
+        let omitted = Some(all.len() - responses.len()).filter(|count| *count > 0);
+        Ok(json_response(StatusCode::OK, &ResponsesBody { responses, omitted }))
     }
 }

@@ -3,23 +3,25 @@
 //!
 //! A `Text` is a response in progress: it knows which values remain, and formats the next piece.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response};
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::resume::{ListState, Position, Start};
 use paxosd_core::types::Index;
-use paxosd_http::body::{BodySender, JSON, json_bytes};
+use paxosd_http::body::{BodySender, JSON};
 use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::client::problem::RETRY;
-use paxosd_node::learner::{Caller, Plan, Text};
+use paxosd_node::learner::{Caller, Text};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::ValuesService;
 use super::position::Resumed;
+use crate::request::progress_ms;
 use crate::response::{HttpResult, abort_body_if_incomplete};
 
 /// The maximum number of chunks that are queued for the connection. A response has only one piece
@@ -51,6 +53,8 @@ pub(super) struct StreamOptions {
     has_cursors: bool,
     /// Whether the stream says when it has sent all values that existed at its start.
     pub(super) reports_caught_up: bool,
+    /// After this time without a matching event, the stream sends the event `progress`.
+    progress_ms: Option<u64>,
 }
 
 impl StreamOptions {
@@ -59,33 +63,57 @@ impl StreamOptions {
         Ok(Self {
             has_cursors: query.flag("cursors", false)?,
             reports_caught_up: query.flag("caught_up", false)?,
+            progress_ms: progress_ms(query)?,
         })
     }
 
-    pub(super) const fn is_any_set(self) -> bool {
-        self.has_cursors || self.reports_caught_up
+    pub(super) const fn reports_progress(self) -> bool {
+        self.progress_ms.is_some()
     }
 
     /// Returns the query options that pass these options on to a learner. Each begins with `&`.
     pub(super) fn to_query(self) -> String {
-        format!("&cursors={}&caught_up={}", self.has_cursors, self.reports_caught_up)
+        let progress = self.progress_ms.map_or_default(|ms| format!("&progress_ms={ms}"));
+        format!("&cursors={}&caught_up={}{progress}", self.has_cursors, self.reports_caught_up)
+    }
+}
+
+/// Says when a stream owes its reader the event `progress`.
+struct ProgressTimer {
+    /// `None` if the reader has not asked for progress.
+    interval: Option<Duration>,
+    last_event_at: Instant,
+}
+
+impl ProgressTimer {
+    fn due_at(&self) -> Option<Instant> {
+        Some(self.last_event_at + self.interval?)
+    }
+
+    async fn until_due(&self) {
+        match self.due_at() {
+            Some(due_at) => sleep_until(due_at).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns the event `progress` for the stream `text` if it is due, and starts the next
+    /// interval. `end` is the index after the newest value.
+    fn take_due_event(&mut self, text: &Text, end: Index) -> Option<Bytes> {
+        let now = Instant::now();
+        self.due_at().filter(|due_at| *due_at <= now && !text.is_inside_value())?;
+        self.last_event_at = now;
+        let (next, _) = text.rest();
+        // An index beyond the end is no position that the reader has reached.
+        let id = if next <= end { text.position_report() } else { "\n".to_owned() };
+        Some(format!("event: progress\ndata: {{\"next_index\":{next}}}\n{id}").into())
     }
 }
 
 impl ValuesService {
-    /// Returns a response with the values that `plan` selects, formatted by `text`. A long response
-    /// is streamed in pieces, and is refused if no memory becomes free within `timeout`.
-    pub(crate) async fn respond_with_planned_values(
-        &self,
-        mut text: Text,
-        plan: Plan,
-        timeout: Duration,
-    ) -> HttpResult {
-        if let Some(values) = plan.short_with_names(&text) {
-            return Ok(json_bytes(StatusCode::OK, text.whole(&values)));
-        }
-        // Release the values that `plan` keeps in memory, because sending may take long.
-        drop(plan);
+    /// Returns a response that streams `text` in pieces. It is refused if no memory becomes free
+    /// within `timeout`.
+    pub(super) async fn respond_in_pieces(&self, mut text: Text, timeout: Duration) -> HttpResult {
         let (caller, first) = self.produce_first_piece(&mut text, timeout).await?;
         Ok(self.respond_starting_with_piece(caller, first, text))
     }
@@ -158,19 +186,26 @@ impl ValuesService {
         // no position that the reader has reached.
         let is_news = position.index().is_none() || options.has_cursors;
         let first_id = (is_news && start.next <= start.list.end).then(|| text.position_report());
+        let cut = start.reached_cut.then(|| {
+            format!("event: reached-cut\ndata: {{\"oldest_index\":{}}}\n\n", start.list.beginning())
+        });
+        let interval = options.progress_ms.map(Duration::from_millis);
+        let progress = ProgressTimer { interval, last_event_at: Instant::now() };
         let catching_up = options.reports_caught_up.then_some(start.list);
         let (mut sender, disconnected, body) = Body::channel(QUEUED_CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
             let closing = service.streams.closing.clone();
-            if let Some(first_id) = first_id {
-                sender.send_data(first_id.into()).await.ok();
+            for notice in [first_id, cut].into_iter().flatten() {
+                sender.send_data(notice.into()).await.ok();
             }
-            let events = service.send_events(&mut text, catching_up, &mut sender);
+            let events = service.send_events(&mut text, catching_up, progress, &mut sender);
             disconnected.run_until_cancelled(closing.run_until_cancelled(events)).await;
             abort_body_if_incomplete(!text.is_inside_value(), sender);
         });
-        sse::stream(body)
+        let mut response = sse::stream(body);
+        response.headers_mut().extend(options.progress_ms.map(|ms| (sse::PROGRESS_MS, ms.into())));
+        response
     }
 
     /// Returns the index after the newest value, as confirmed by a quorum.
@@ -185,19 +220,28 @@ impl ValuesService {
         &self,
         text: &mut Text,
         mut catching_up: Option<ListState>,
+        mut progress: ProgressTimer,
         sender: &mut BodySender,
-    ) {
-        let Ok(learner) = self.learner.serving() else { return };
+    ) -> Option<()> {
+        let learner = self.learner.serving().ok()?;
         let caller = learner.room.caller();
         let mut delivered = learner.delivered.clone();
         let mut next_position_at = Instant::now();
         let mut unsent_position = None;
+        // Only a new value restarts this check. Progress events must not put it off.
+        let mut cut_off = pin!(self.until_quorum_check_fails());
         loop {
             let end = delivered.borrow_and_update().next();
             text.extend(catching_up.as_ref().map_or(end, |list| list.end));
-            while self.has_next_value(text) {
+            loop {
+                if let Some(event) = progress.take_due_event(text, end) {
+                    sender.send_data(event).await.ok()?;
+                }
+                if !self.has_next_value(text) {
+                    break;
+                }
                 let found = text.found();
-                let Ok(piece) = self.learner.piece(&caller, text).await else { return };
+                let piece = self.learner.piece(&caller, text).await.ok()?;
                 unsent_position = None;
                 // If this piece of the response has no matching event, it only tells the caller how
                 // far the stream has scanned. Limit the rate of such position reports.
@@ -211,30 +255,31 @@ impl ValuesService {
                         continue;
                     }
                     next_position_at = Instant::now() + POSITION_REPORT_INTERVAL;
+                } else if text.found().is_some() {
+                    progress.last_event_at = Instant::now();
                 }
-                if sender.send_data(piece).await.is_err() {
-                    return;
-                }
+                sender.send_data(piece).await.ok()?;
             }
             if let Some(list) = catching_up.take() {
                 let data =
                     json!({ "next_index": list.end.get(), "oldest_index": list.beginning().get() });
-                let event = format!("event: caught-up\ndata: {data}\n\n");
-                if sender.send_data(event.into()).await.is_err() {
-                    return;
-                }
+                sender
+                    .send_data(format!("event: caught-up\ndata: {data}\n\n").into())
+                    .await
+                    .ok()?;
                 continue;
             }
-            let sent = tokio::select! {
-                changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
-                () = self.until_quorum_check_fails() => return,
-                () = sleep(POSITION_REPORT_INTERVAL), if unsent_position.is_some() => {
-                    sender.send_data(unsent_position.take().unwrap_or_default()).await
+            tokio::select! {
+                changed = delivered.changed() => {
+                    changed.ok()?;
+                    cut_off.set(self.until_quorum_check_fails());
                 }
-                () = sleep(sse::HEARTBEAT) => sender.send_data(sse::HEARTBEAT_TEXT).await,
-            };
-            if sent.is_err() {
-                return;
+                () = &mut cut_off => return None,
+                () = sleep(POSITION_REPORT_INTERVAL), if unsent_position.is_some() => {
+                    sender.send_data(unsent_position.take().unwrap_or_default()).await.ok()?;
+                }
+                () = progress.until_due() => {}
+                () = sleep(sse::HEARTBEAT) => sender.send_data(sse::HEARTBEAT_TEXT).await.ok()?,
             }
         }
     }
@@ -300,7 +345,8 @@ fn out_of_memory_error() -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use paxosd_http::body::within_budget;
+    use hyper::StatusCode;
+    use paxosd_http::body::{json_bytes, within_budget};
 
     use super::*;
 

@@ -5,10 +5,12 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_config::Config;
+use paxosd_core::kv::{Named, Sender};
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::reads::Filter;
 use paxosd_core::types::{Index, NodeId};
-use paxosd_http::body::json as json_response;
+use paxosd_http::body::{json as json_response, json_bytes};
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use paxosd_node::learner::{KeyField, Origin, Text, Wanted};
@@ -16,6 +18,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ValuesService;
+use super::older_learner::from_current_learner;
 use crate::request::{is_linearizable, timeout_of};
 use crate::response::HttpResult;
 
@@ -34,9 +37,18 @@ impl ValuesService {
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let (reading, timeout) = parse_read_query(&self.settings.config(), query)?;
-        let omits_named = omits_named(query)?;
-        let plan =
+        let filter = parse_filter(query)?.unwrap_or_else(|| self.learner.default_filter());
+        let mut plan =
             self.learner.plan(reading, timeout).await.map_err(|error| self.read_error(error))?;
+        let history = self.learner.history();
+        if let Some(page) = Text::page(&plan, history, filter).at_once(&plan) {
+            return Ok(from_current_learner(json_bytes(StatusCode::OK, page)));
+        }
+        if reading.from.is_none() && filter != Filter::All {
+            let extended = self.learner.extend_backwards(plan, filter, timeout).await;
+            plan = extended.map_err(|error| self.read_error(error))?;
+            plan.until_max = plan.until;
+        }
         // Check now whether the read includes values that this learner has lost from its disk. Once
         // the response has started, the caller cannot fail over to another learner.
         let is_wanted =
@@ -46,8 +58,10 @@ impl ValuesService {
             let why = format!("this learner has lost the values from index {first} to {last}");
             return Err(CallError::LogUnreadable(why).into());
         }
-        let text = Text::page(&plan).in_history(self.learner.history()).omitting_named(omits_named);
-        self.respond_with_planned_values(text, plan, timeout).await
+        let text = Text::page(&plan, history, filter);
+        // Release the values that `plan` keeps in memory, because sending may take long.
+        drop(plan);
+        self.respond_in_pieces(text, timeout).await.map(from_current_learner)
     }
 
     /// Handles `GET /values/{index}`: returns one value.
@@ -64,7 +78,12 @@ impl ValuesService {
             return Err(Problem::not_found(&format!("index {index}"))
                 .detail(format!("the highest index is {}", plan.delivered)));
         }
-        self.respond_with_planned_values(Text::object(&plan), plan, timeout).await
+        let text = Text::object(&plan);
+        if let Some(object) = text.at_once(&plan) {
+            return Ok(json_bytes(StatusCode::OK, object));
+        }
+        drop(plan);
+        self.respond_in_pieces(text, timeout).await
     }
 
     /// Handles `GET /deliveries/{client}`: returns the newest values that one gateway has written.
@@ -83,9 +102,7 @@ impl ValuesService {
             bytes_max: DELIVERIES_BYTES_MAX,
         };
         let values = self.learner.newest_with_names(wanted).await?;
-        let delivery =
-            |value| DeliveryBody { value: ValueBody::of(value), learned_at_ms: value.at_ms };
-        let deliveries = values.iter().map(delivery).collect();
+        let deliveries = values.iter().map(DeliveryBody::of).collect();
         let body = DeliveriesBody { learner_id: self.settings.me().get(), deliveries };
         Ok(json_response(StatusCode::OK, &body))
     }
@@ -96,31 +113,35 @@ pub(crate) fn parse_read_query(
     config: &Config,
     query: Query<'_>,
 ) -> Result<(Reading, Duration), Problem> {
-    let linearizable = is_linearizable(query)?;
-    let limit: usize = query.parse("limit")?.unwrap_or(PAGE_VALUES_DEFAULT);
-    let limit_max = config.learner.page_values_max;
-    if limit == 0 || limit > limit_max {
-        return Err(Problem::bad_request("Bad query")
-            .detail(format!("limit={limit} is not in 1 to {limit_max}")));
-    }
     let reading = Reading {
-        linearizable,
+        linearizable: is_linearizable(query)?,
         after: Index::new(query.parse("after")?.unwrap_or(0)),
         from: query.parse("from")?.map(Index::new),
-        limit: u32::try_from(limit).unwrap_or(u32::MAX),
+        limit: parse_limit(config, query)?.try_into().unwrap_or(u32::MAX),
     };
     Ok((reading, timeout_of(config, query)?))
 }
 
-/// Returns whether the caller wants only the values that have no name. Learners that do not know
-/// this option refuse it, because `filter` is one of the names that they check.
-pub(super) fn omits_named(query: Query<'_>) -> Result<bool, Problem> {
+/// Parses `?limit=`, the maximum number of values or events in a page.
+pub(super) fn parse_limit(config: &Config, query: Query<'_>) -> Result<usize, Problem> {
+    let limit_max = config.learner.page_values_max;
+    let limit = query.parse("limit")?.unwrap_or_else(|| PAGE_VALUES_DEFAULT.min(limit_max));
+    if limit == 0 || limit > limit_max {
+        return Err(Problem::bad_request("Bad query")
+            .detail(format!("limit={limit} is not in 1 to {limit_max}")));
+    }
+    Ok(limit)
+}
+
+/// Parses `?filter=`. Returns `None` if the caller leaves the choice to the node.
+pub(super) fn parse_filter(query: Query<'_>) -> Result<Option<Filter>, Problem> {
     match query.get("filter") {
-        None => Ok(false),
-        Some("unnamed") => Ok(true),
+        None => Ok(None),
+        Some("all") => Ok(Some(Filter::All)),
+        Some("unnamed") => Ok(Some(Filter::Unnamed)),
         Some(other) => Err(Problem::bad_request("Bad query")
             .detail(format!("filter={other}"))
-            .hint("write filter=unnamed; GET /events reads the values that have a name")),
+            .hint("write filter=all or filter=unnamed; GET /events selects values by name")),
     }
 }
 
@@ -168,4 +189,15 @@ struct DeliveryBody<'a> {
     #[serde(flatten)]
     value: ValueBody<'a>,
     learned_at_ms: u64,
+    /// Whether an event comes from a caller that is limited to prefixes, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limited: Option<bool>,
+}
+
+impl<'a> DeliveryBody<'a> {
+    fn of(value: &'a ValueAt) -> Self {
+        let sender = Named::sender(&value.value).filter(|sender| *sender != Sender::Unknown);
+        let limited = sender.map(|sender| sender == Sender::Limited);
+        Self { value: ValueBody::of(value), learned_at_ms: value.at_ms, limited }
+    }
 }

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{Request, Response};
+use paxosd_core::reads::Filter;
 use paxosd_core::resume::{Position, Start};
 use paxosd_http::body::BodySender;
 use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::learner::Text;
 use tokio::time::timeout;
 
-use super::position::{parse_position, position_options, refuse_older_learner, with_list_headers};
+use super::older_learner::{UnnamedOnly, is_from_older_learner, refuse_older_learner};
+use super::position::{parse_position, position_options, with_list_headers};
 use super::stream::{NEW_WATCH_QUORUM_TIMEOUT, StreamOptions};
-use super::values::omits_named;
+use super::values::parse_filter;
 use super::{ListService, ValuesService};
 use crate::request::timeout_of;
 use crate::response::{HttpResult, abort_body_if_incomplete, with_served_by_header};
@@ -21,26 +23,35 @@ use crate::response::{HttpResult, abort_body_if_incomplete, with_served_by_heade
 /// A learner that does not even send its heartbeat for this long is considered gone.
 const LEARNER_SILENCE_TIMEOUT: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
 
+/// Tells the caller why the stream of an older learner ends.
+const GATE_COMMENT: &str = ": the next value is an event; finish the upgrade of the learners\n\n";
+
 /// A parsed `GET /watch` request.
 struct WatchRequest {
     position: Position,
     options: StreamOptions,
-    /// Whether the caller wants only the values that have no name.
-    omits_named: bool,
+    /// The filter that the caller has named.
+    filter: Option<Filter>,
 }
 
 impl WatchRequest {
     fn of(request: &Request<Incoming>) -> Result<Self, Problem> {
+        let query = Query::of(request.uri());
         let at_end = Position { start: Start::End, earlier: None };
         Ok(Self {
-            position: parse_position(request, Start::Exactly)?.unwrap_or(at_end),
+            position: parse_position(request, query.parse("from")?, Start::Exactly)?
+                .unwrap_or(at_end),
             options: StreamOptions::of(request)?,
-            omits_named: omits_named(Query::of(request.uri()))?,
+            filter: parse_filter(query)?,
         })
     }
 
     fn forwarding_path(&self) -> String {
-        let filter = if self.omits_named { "&filter=unnamed" } else { "" };
+        let filter = match self.filter {
+            Some(Filter::All) => "&filter=all",
+            Some(Filter::Unnamed) => "&filter=unnamed",
+            Some(Filter::NotLimited | Filter::Unlimited) | None => "",
+        };
         let options = self.options.to_query() + filter + &position_options(&self.position);
         format!("/watch?{}", options.trim_start_matches('&'))
     }
@@ -49,11 +60,12 @@ impl WatchRequest {
 impl ValuesService {
     /// Handles `GET /watch` on a learner: streams values as they are delivered.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        let WatchRequest { position, options, omits_named } = WatchRequest::of(request)?;
+        let WatchRequest { position, options, filter } = WatchRequest::of(request)?;
         let confirms_end = options.reports_caught_up;
         let start = self.resume_stream(&position, confirms_end, NEW_WATCH_QUORUM_TIMEOUT).await?;
         let list = start.list.clone();
-        let text = Text::events(start.next).omitting_named(omits_named);
+        let filter = filter.unwrap_or_else(|| self.learner.default_filter());
+        let text = Text::events(start.next).showing(filter);
         Ok(with_list_headers(&list, self.open_stream(&position, start, text, options).await))
     }
 }
@@ -70,8 +82,15 @@ impl ListService {
         {
             return Ok(with_served_by_header(name, response));
         }
-        let has_new_option = params.options.is_any_set() || params.omits_named;
-        self.forward_stream(&params.forwarding_path(), has_new_option, timeout).await
+        let (learner, response) =
+            self.learners.open_stream(&params.forwarding_path(), timeout).await?;
+        let filter = params.filter.unwrap_or_else(|| self.learners.default_filter());
+        if params.options.reports_progress() || filter == Filter::All {
+            refuse_older_learner(&response)?;
+        }
+        let needs_gate = filter == Filter::Unlimited && is_from_older_learner(&response);
+        let response = self.relay_stream(response, needs_gate.then(UnnamedOnly::default));
+        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 
     /// Returns the name of the learner in this process and a service that reads from it, if there
@@ -82,18 +101,12 @@ impl ListService {
         Some((self.settings.name_of(id.node()), service))
     }
 
-    /// Opens the event stream at `path` on a learner, and forwards it to the caller.
-    /// `has_new_option` says whether `path` has an option that older learners would ignore.
-    pub(super) async fn forward_stream(
+    /// Passes a learner's stream on to the caller, through `gate` if there is one.
+    pub(super) fn relay_stream(
         &self,
-        path: &str,
-        has_new_option: bool,
-        timeout: Duration,
-    ) -> HttpResult {
-        let (learner, mut response) = self.learners.open_stream(path, timeout).await?;
-        if has_new_option {
-            refuse_older_learner(&response)?;
-        }
+        mut response: Response<Body>,
+        gate: Option<UnnamedOnly>,
+    ) -> Response<Body> {
         if response.status().is_success() {
             let (sender, disconnected, body) = Body::channel(1);
             let events = std::mem::replace(response.body_mut(), body);
@@ -101,7 +114,7 @@ impl ListService {
             self.streams.tracker.spawn(async move {
                 let mut forwarder = EventForwarder { sender, last_two_bytes_sent: *b"\n\n" };
                 disconnected
-                    .run_until_cancelled(closing.run_until_cancelled(forwarder.run(events)))
+                    .run_until_cancelled(closing.run_until_cancelled(forwarder.run(events, gate)))
                     .await;
                 // A reader must not take half an event for the end of the stream.
                 abort_body_if_incomplete(
@@ -110,7 +123,7 @@ impl ListService {
                 );
             });
         }
-        Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
+        response
     }
 }
 
@@ -124,14 +137,18 @@ struct EventForwarder {
 
 impl EventForwarder {
     /// Copies `events` until the learner's stream ends or falls silent, or the caller disconnects.
-    async fn run(&mut self, mut events: Body) -> Option<()> {
-        loop {
+    async fn run(&mut self, mut events: Body, mut gate: Option<UnnamedOnly>) -> Option<()> {
+        while gate.as_ref().is_none_or(|gate| !gate.is_stopped) {
             let frame = timeout(LEARNER_SILENCE_TIMEOUT, events.frame()).await.ok()??.ok()?;
-            let chunk = frame.into_data().ok()?;
+            let mut chunk = frame.into_data().ok()?;
+            if let Some(gate) = &mut gate {
+                chunk = gate.pass(&chunk);
+            }
             let last_two = chunk.iter().skip(chunk.len().saturating_sub(2));
             let tail = last_two.fold(self.last_two_bytes_sent, |[_, last], byte| [last, *byte]);
             self.sender.send_data(chunk).await.ok()?;
             self.last_two_bytes_sent = tail;
         }
+        self.sender.send_data(GATE_COMMENT.into()).await.ok()
     }
 }

@@ -14,10 +14,7 @@ const WAIT_MS = 3000;
 /** The maximum number of events that a feed holds. */
 const EVENTS_MAX = 1000;
 
-/**
- * A page can be empty before the end of the list, so one read of older events makes up to this many
- * requests.
- */
+/** A page can be short, so one read of older events makes up to this many requests. */
 const OLDER_PAGES_MAX = 10;
 
 /** A feed that has not reached the end of the list with this many pages skips to the end. */
@@ -70,7 +67,7 @@ export class Feed {
             this.events.length = this.#countMax;
             this.#older = `from=${this.events.at(-1).index}`;
         }
-        this.#pagesBehind = page.next_index > page.delivered_index ? 0 : this.#pagesBehind + 1;
+        this.#pagesBehind = page.has_more ? this.#pagesBehind + 1 : 0;
         if (this.#pagesBehind >= PAGES_BEHIND_MAX) this.#cursor = null;
     }
 
@@ -112,7 +109,7 @@ export class Feed {
             if (older === null || limit === 0) break;
             const page = await this.#read(`reverse=true&${older}&limit=${limit}`, signal);
             events.push(...page.events.filter((event) => event.index < end).map(toEvent));
-            older = page.more ? `cursor=${page.cursor}` : null;
+            older = page.has_more ? `cursor=${page.cursor}` : null;
         }
         return { events, older };
     }

@@ -116,11 +116,13 @@ pub enum Subcommand {
     ))]
     Send(SendArgs),
     /// Print values in order, one JSON text per line.
+    ///
+    /// With --output json, each line is one response, with any number of values.
     #[command(after_help = example!(
-        "paxosd read                        # the newest 1000 values"
+        "paxosd read > values.ndjson        # all values"
+        "paxosd read --limit 10             # the newest ten"
         "paxosd read --from 1 --limit 10    # the first ten"
-        "paxosd read --all > values.ndjson  # all values"
-        "paxosd read --follow               # and new values as they come"
+        "paxosd read --limit 10 --follow    # and new values as they come"
     ))]
     Read(ReadArgs),
     /// Write, print, list, watch and delete keys.
@@ -150,6 +152,7 @@ pub enum Subcommand {
         "paxosd events order/7 --exact"
         "paxosd events order/ --last 10 --follow"
         "paxosd events order/ --since '1h ago' --reverse"
+        "paxosd events order/ --from oldest --until '1h ago' --limit 100"
     ))]
     Events(EventsArgs),
     /// Grant, list, renew and revoke leases, which let keys expire.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use paxosd_config::Unit;
 
 use super::{Format, InUnit};
@@ -85,19 +85,15 @@ pub struct SendArgs {
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 pub struct ReadArgs {
-    /// The index of the first value to print, from 1 on.
-    ///
-    /// Without it, the newest values are printed.
+    /// The index of the first value to print, from 1 on. Default: the oldest value.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub from: Option<u64>,
-    /// Print at most N values. Default: 1000.
+    /// Print at most N values: the newest N, unless there is --from or --all.
     ///
     /// With --follow, 0 prints new values only.
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
-    /// Print all values, from the first one or from --from on.
-    ///
-    /// With --output json, each line is one response, with many values.
+    /// Begin at the oldest value, even with --limit.
     #[arg(long)]
     pub all: bool,
     /// Keep printing new values as they are written, until Ctrl-C.
@@ -113,14 +109,24 @@ pub struct ReadArgs {
     /// Print the index and a tab before each value.
     #[arg(long)]
     pub numbered: bool,
-    /// Leave out the values that have a name. They still count towards --limit.
-    ///
-    /// A caller that is limited to a prefix of keys can append only such values.
-    #[arg(long)]
+    /// Which events to print. Default: all but those of callers that are limited to prefixes.
+    #[arg(long, value_enum)]
+    pub filter: Option<ReadFilter>,
+    /// The same as --filter unnamed.
+    #[arg(long, conflicts_with = "filter")]
     pub unnamed: bool,
     /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
+}
+
+/// The values of `paxosd read --filter`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ReadFilter {
+    /// The events of all callers.
+    All,
+    /// No events, but only the values without a name.
+    Unnamed,
 }
 
 /// The options of `paxosd txn`.
@@ -153,15 +159,31 @@ pub struct EventsArgs {
     /// The options of `paxosd events append`.
     #[command(flatten)]
     pub(crate) append: AppendEventArgs,
+    /// The same as PREFIX, also for one that looks like a subcommand, such as `list`.
+    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
+    pub prefix_option: Option<OsString>,
     /// Only the name that is exactly PREFIX.
     #[arg(long, requires = "prefix")]
     pub exact: bool,
-    /// Begin at this index of the list. Default: the oldest one.
-    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
-    pub from: Option<u64>,
+    /// Begin at this index of the list, or at the `oldest` value that is left.
+    ///
+    /// Without it, the command fails if retention may have deleted some of the events.
+    #[arg(long, value_name = "INDEX", value_parser = parse_events_start)]
+    pub from: Option<EventsStart>,
     /// Only events from this time on, such as '10m ago', 14:05 or 2027-01-05T14:05:00Z.
     #[arg(long, value_name = "TIME", value_parser = crate::output::moment::parse_unix_ms)]
     pub(crate) since: Option<u64>,
+    /// Only events before this time.
+    #[arg(
+        long,
+        value_name = "TIME",
+        conflicts_with = "follow",
+        value_parser = crate::output::moment::parse_unix_ms
+    )]
+    pub until: Option<u64>,
+    /// Print at most N events. Default: all of them.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
     /// Begin with the newest N events.
     #[arg(
         long,
@@ -173,7 +195,7 @@ pub struct EventsArgs {
     /// Print the newest event first. With --from, go back from that index.
     #[arg(long, conflicts_with = "follow")]
     pub(crate) reverse: bool,
-    /// Fail, instead of warning, if retention may have deleted some of the events.
+    /// Fail if retention may have deleted some of the events, also with --last or --reverse.
     #[arg(long)]
     pub(crate) complete: bool,
     /// Keep printing new events as they are written, until Ctrl-C.
@@ -187,12 +209,28 @@ pub struct EventsArgs {
     pub gateways: GatewayArgs,
 }
 
-/// The options of `paxosd events append`. It is no subcommand, because `paxosd events append` alone
-/// reads the prefix `append`.
+/// The value of `paxosd events --from`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EventsStart {
+    /// The oldest value that retention has left.
+    Oldest,
+    /// An index of the list.
+    Index(u64),
+}
+
+fn parse_events_start(text: &str) -> Result<EventsStart, &'static str> {
+    if text == "oldest" {
+        return Ok(EventsStart::Oldest);
+    }
+    let index = text.parse().ok().filter(|index| *index > 0);
+    index.map(EventsStart::Index).ok_or("write an index from 1 on, or `oldest`")
+}
+
+/// The options of `paxosd events append`. The word `append` stands in the place of the prefix.
 #[derive(Debug, Args)]
 #[group(
-    conflicts_with_all = ["exact", "from", "since", "last", "reverse", "complete", "follow",
-        "stale"]
+    conflicts_with_all = ["exact", "from", "since", "until", "limit", "last", "reverse",
+        "complete", "follow", "stale"]
 )]
 pub(crate) struct AppendEventArgs {
     /// After `append`: the name of the new event.

@@ -59,9 +59,22 @@ pub struct EventsPage {
     /// The index at which the list begins. If it is above 1, older events may have been deleted.
     /// `None` from nodes before 0.5.0.
     pub oldest_index: Option<u64>,
-    /// In reverse, whether older events may follow.
+    /// Whether the read has reached back to values that retention has deleted, so that older events
+    /// may be missing. This is set in the page with the oldest events.
     #[serde(default)]
-    pub(crate) more: bool,
+    pub reached_cut: bool,
+    /// Whether further events may follow. `None` from nodes before 0.6.0.
+    has_more: Option<bool>,
+    /// The same, in a reverse page from any node.
+    more: Option<bool>,
+}
+
+impl EventsPage {
+    /// Returns whether further events may follow in the direction of the read.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        self.has_more.or(self.more).unwrap_or(self.next_index <= self.delivered_index)
+    }
 }
 
 /// The name of a value in a [`ValuesPage`](crate::ValuesPage).

@@ -27,8 +27,8 @@ pub struct AppendedAll {
     pub last_index: u64,
 }
 
-/// One page of values of the list. They have consecutive indices, unless the reader has asked for
-/// [unnamed](crate::Values::unnamed) values only.
+/// One page of values of the list. They have consecutive indices, unless some values are
+/// [`omitted`](Self::omitted).
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct ValuesPage {
@@ -43,20 +43,36 @@ pub struct ValuesPage {
     /// An id of the list of values that changes each time that the cluster is restored. `None` from
     /// nodes of older versions.
     pub history: Option<String>,
-    /// The id of the request that appended the page's last value, for
+    /// The id of the request that appended the last value before the next page, for
     /// [`Values::after_request`](crate::Values::after_request).
     pub last_request_id: Option<String>,
-    /// The names of the values that have one, in order. A caller that is limited to a prefix of
-    /// keys can append only such values. Nodes before 0.5.0 send no names.
+    /// The names of the values that have one, in order.
     #[serde(default)]
     pub keys: Vec<ValueName>,
+    /// How many values the page leaves out. By default, those are the events of callers that are
+    /// limited to prefixes. [`Values::unfiltered`](crate::Values::unfiltered) reads them too.
+    #[serde(default)]
+    pub omitted: u64,
+    /// The index of each value, if some values are omitted.
+    indices: Option<Vec<u64>>,
+    /// Whether the list has values before the page.
+    #[serde(default)]
+    pub has_older: bool,
+    /// Whether the list has values after the page. `None` from nodes before 0.6.0.
+    has_more: Option<bool>,
     /// The index after the page, if the node has sent it.
     #[serde(rename = "next_index")]
     end_index: Option<u64>,
 }
 
 impl ValuesPage {
-    /// Returns the index after the page's last value.
+    /// Returns whether the list has values after the page.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        self.has_more.unwrap_or_else(|| self.next_index() <= self.delivered_index)
+    }
+
+    /// Returns the index at which the next page begins.
     #[must_use]
     pub fn next_index(&self) -> u64 {
         self.first_index.saturating_add(self.value_count()).max(self.end_index.unwrap_or(0))
@@ -64,13 +80,16 @@ impl ValuesPage {
 
     /// Returns the index of each item of `values`.
     pub fn indices(&self) -> impl Iterator<Item = u64> {
+        // A node before 0.6.0 lists no indices, and omits either all named values or none.
         let omits_named = self.next_index() - self.first_index > self.value_count();
         let is_named = |index| self.keys.binary_search_by_key(&index, |name| name.index).is_ok();
-        (self.first_index..self.next_index())
-            .filter(move |index| !(omits_named && is_named(*index)))
+        let unlisted = self.indices.is_none().then(|| self.first_index..self.next_index());
+        let unlisted =
+            unlisted.into_iter().flatten().filter(move |index| !(omits_named && is_named(*index)));
+        self.indices.iter().flatten().copied().chain(unlisted)
     }
 
-    fn value_count(&self) -> u64 {
+    pub(crate) fn value_count(&self) -> u64 {
         u64::try_from(self.values.len()).unwrap_or(u64::MAX)
     }
 }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{Named, Request, Txn};
+use super::{Named, Request, Sender, Txn};
 use crate::types::xxh3::Hash64;
 use crate::types::{IdempotencyKey, Index, Revision};
 
@@ -59,6 +59,16 @@ impl Extras {
         digest.update(&self.to_bytes());
         digest.update(&txn.to_bytes());
         Self { once: Some(Once { key, digest: digest.digest() }), ..self }
+    }
+
+    /// Returns a copy whose events record their `sender`. The digest of the idempotency key stays
+    /// as it is, so a retry is recognised whichever node and permissions it has.
+    #[must_use]
+    pub fn sent_by(&self, sender: Sender) -> Self {
+        let mark = |values: &[Bytes]| -> Vec<Bytes> {
+            values.iter().map(|value| Named::sent_by(value, sender)).collect()
+        };
+        Self { then: mark(&self.then), or_else: mark(&self.or_else), ..*self }
     }
 
     /// Returns the values to append: `then` if the transaction's conditions held, and otherwise

@@ -58,7 +58,7 @@ pub use self::extras::{Extras, Once, Receipt};
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
-pub use self::named::Named;
+pub use self::named::{Named, Sender};
 pub use self::overview::{Child, LeaseSummary, LockSummary, Share};
 pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{

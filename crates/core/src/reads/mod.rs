@@ -20,11 +20,13 @@
 
 mod bookmark;
 mod cursor;
+mod filter;
 mod ranking;
 mod search;
 
 pub use self::bookmark::Bookmark;
 pub use self::cursor::{Aborted, Cursor, Need};
+pub use self::filter::Filter;
 pub use self::ranking::{Ranking, Timing};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd_core::kv::{Extras, Receipt, Refusal, Request as Change, RequestResult, TxnLimits};
+use paxosd_core::kv::{
+    Extras, Receipt, Refusal, Request as Change, RequestResult, Sender, TxnLimits,
+};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::reads::{Read, Route};
 use paxosd_core::types::{CommandId, Pass, Revision};
@@ -118,7 +120,7 @@ impl KvClient {
                 let is_large = matches!(change, Change::LargeTxn(..));
                 let mut sent = permissions.scope().with_lease_check(change);
                 if let Some(wanted) = &wanted {
-                    sent = wanted.extras.clone().around(sent);
+                    sent = wanted.extras.sent_by(Sender::of(permissions.scope())).around(sent);
                 }
                 let if_unsupported = rejection_if_unsupported(&sent);
                 let signature = self.signature_for(&sent);

@@ -10,7 +10,7 @@ use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, StatusCode};
 use paxosd_core::kv::{Lookup, Store};
 use paxosd_core::paxos::message::{Reading, Subject};
-use paxosd_core::reads::{Attempt, Read, Route};
+use paxosd_core::reads::{Attempt, Filter, Read, Route};
 use paxosd_core::types::{FormatVersion, LearnerId};
 use paxosd_http::access::GUARDS_ADDRESSES;
 use paxosd_http::{Body, Reply};
@@ -76,6 +76,12 @@ impl LearnerClient {
     #[must_use]
     pub const fn new(shared: Arc<Shared>, gateway: GatewayHandle) -> Self {
         Self { shared, gateway }
+    }
+
+    /// Returns which values of the list this node shows to a reader that names no filter.
+    #[must_use]
+    pub fn default_filter(&self) -> Filter {
+        super::default_filter(&self.shared)
     }
 
     /// Returns how long a read waits for a learner before it also asks the next one.

@@ -11,6 +11,7 @@ use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
 use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::reads::Filter;
 use paxosd_core::resume::ListState;
 use paxosd_core::types::{AcceptorId, CommandId, Index};
 use paxosd_http::QuorumState;
@@ -101,6 +102,27 @@ impl LocalLearner {
         // The learner may have found a fault while the read waited.
         self.serving()?;
         fail_if_deleted(plan)
+    }
+
+    /// Returns which values of the list this learner shows to a reader that names no filter.
+    #[must_use]
+    pub fn default_filter(&self) -> Filter {
+        super::default_filter(&self.shared)
+    }
+
+    /// Extends `plan`, which has the newest values, by an older value for each one that `filter`
+    /// omits.
+    ///
+    /// # Errors
+    /// When the log cannot be read within `timeout`.
+    pub async fn extend_backwards(
+        &self,
+        plan: Plan,
+        filter: Filter,
+        timeout: Duration,
+    ) -> Result<Plan, CallError> {
+        let extended = self.serving()?.extend_backwards(plan, filter);
+        self.with_timeout(timeout, extended).await?.map_err(error_for_missing_values)
     }
 
     /// Returns the digest of the cluster's first epoch. It identifies the history of the list of

@@ -51,7 +51,7 @@ pub use self::ranges::{Parts, RangeRead};
 pub use self::sizes::node_call_bytes_max;
 pub use self::summary::StoreSummary;
 pub(super) use self::users::start_fetching_user_table;
-pub use self::users::{confirm_users, confirm_users_patiently, log_demands_users};
+pub use self::users::{confirm_users, confirm_users_patiently, default_filter, log_demands_users};
 pub use self::watches::Feed;
 pub(crate) use self::watches::Shares;
 pub use self::watches::{Batch, Receipt, Revisions, WatchStream};

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::StatusCode;
-use paxosd_core::kv::Named;
+use paxosd_core::kv::{Named, Sender};
 use paxosd_core::types::{Index, LearnerId, NodeId};
 use paxosd_http::{Address, ClientError};
 use serde::Deserialize;
@@ -35,6 +35,8 @@ struct DeliveryBody<'a> {
     index: u64,
     key: Option<String>,
     key_base64: Option<String>,
+    /// Whether an event comes from a caller that is limited to prefixes, if that is known.
+    limited: Option<bool>,
     #[serde(borrow)]
     value: &'a RawValue,
     /// The ballot at which the value was chosen, as a proposal number.
@@ -102,6 +104,12 @@ fn parse_deliveries(body: &[u8], now_ms: u64) -> Option<Vec<gateway::Response>> 
             let decoded = || STANDARD.decode(delivery.key_base64.as_ref()?).ok();
             let name = delivery.key.clone().map(String::into_bytes).or_else(decoded);
             let named = name.and_then(|name| Named::join(&name, json));
+            let sender = match delivery.limited {
+                Some(true) => Sender::Limited,
+                Some(false) => Sender::Unlimited,
+                None => Sender::Unknown,
+            };
+            let named = named.map(|stored| Named::sent_by(&stored, sender));
             Some(gateway::Response {
                 learner,
                 proposal_number: delivery.proposal_number,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use paxosd_core::kv::users::TokenHash;
 use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
+use paxosd_core::reads::Filter;
 use paxosd_core::reads::{Read, Route};
 use tokio::time::{sleep, timeout};
 
@@ -76,6 +77,13 @@ pub async fn confirm_users_patiently(
 /// Returns whether this process has a learner whose log says that authentication is enabled.
 pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
+}
+
+/// Returns which values of the list this node shows to a reader that names no filter.
+#[must_use]
+pub fn default_filter(shared: &Shared) -> Filter {
+    let guard = shared.access.guard();
+    Filter::by_default(guard.is_on() || guard.are_users_enabled() || log_demands_users(shared))
 }
 
 /// Fetches the user table once a second, and whenever a call waits for it.

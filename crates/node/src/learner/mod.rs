@@ -64,7 +64,7 @@ use self::names::NameIndex;
 use self::published::PublishedState;
 pub(crate) use self::read::without_names;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
-pub use self::read::{EarlierEvents, KeyField, Selection};
+pub use self::read::{EarlierEvents, KeyField, PageEnd, Selection};
 use self::read::{PendingReadReplies, Tail};
 use self::reads::WaitingRead;
 use self::start::settings_of;

@@ -6,11 +6,12 @@ use std::time::Duration;
 use paxosd_core::kv::{Lookup, Store};
 use paxosd_core::paxos::learner::{Known, ReadKind, ReadQueue, ReadToken, Readiness};
 use paxosd_core::paxos::message::{ForwardedRead, Outbound, ReadPage, Reading, Subject, ToGateway};
+use paxosd_core::reads::Filter;
 use paxosd_core::types::{CommandId, Index, Instant, LearnerId, NodeId};
 use paxosd_core::watch::hub;
 use tokio::sync::oneshot;
 
-use super::read::{SHORT_RESPONSE_BYTES_MAX, link_read_reply};
+use super::read::{SHORT_RESPONSE_BYTES_MAX, Text};
 use super::{Asker, Task, TooManyReads};
 use crate::send_reply;
 
@@ -238,10 +239,12 @@ impl Task {
                     // read, which makes the gateway retry over HTTP.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline_read(asker),
                     Asker::Gateway { gateway, number } => {
-                        self.unsent_read_replies.push(
-                            gateway,
-                            link_read_reply(number, &plan, self.shared.cluster.founded()),
-                        );
+                        let history = self.shared.cluster.founded();
+                        // There is no body if the page may have to omit a value. The gateway then
+                        // retries over HTTP.
+                        let page = Text::page(&plan, history, Filter::Unlimited);
+                        let body = page.at_once(&plan);
+                        self.unsent_read_replies.push(gateway, ReadPage { number, body });
                     }
                 }
             }

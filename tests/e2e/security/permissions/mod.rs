@@ -4,6 +4,7 @@ mod audit;
 mod certificates;
 mod file;
 mod idempotency;
+mod limited_events;
 mod passwords;
 mod prefixes;
 mod queries;

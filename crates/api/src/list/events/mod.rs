@@ -12,15 +12,17 @@ use hyper::Request;
 use hyper::body::Incoming;
 use paxosd_core::kv::Scope;
 use paxosd_core::paxos::message::Reading;
+use paxosd_core::reads::Filter;
 use paxosd_core::resume::{ListState, Start};
 use paxosd_core::types::Index;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::UseHttp;
-use paxosd_node::learner::Text;
+use paxosd_node::learner::{PageEnd, Text};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::request::{EventsRequest, Form};
-use super::position::{Resumed, refuse_older_learner, with_list_headers};
+use super::older_learner::{complete_page, is_from_older_learner, refuse_older_learner};
+use super::position::{Resumed, has_deleted_values, with_list_headers};
 use super::stream::{IDLE_QUORUM_CHECK_INTERVAL, PAUSE_AFTER_NO_MATCH};
 use super::{ListService, ValuesService};
 use crate::response::{HttpResult, with_served_by_header};
@@ -64,18 +66,26 @@ impl ListService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let path = params.forwarding_path(Query::of(request.uri()));
-        if let Form::Stream(_) = params.form {
-            return self.forward_stream(&path, params.has_new_option(), params.timeout).await;
-        }
-        let is_linearizable = params.is_linearizable;
-        let timeout = params.timeout + params.remaining_wait();
-        // The local learner has been slow or has failed, so ask it last.
-        let retry = UseHttp { slow: self.learners.local().map(|(id, _)| id) };
-        let (learner, response) =
-            self.learners.forward(retry, &path, is_linearizable, timeout).await?;
-        if params.has_new_option() {
+        let is_stream = matches!(params.form, Form::Stream(_));
+        let (learner, response) = if is_stream {
+            self.learners.open_stream(&path, params.timeout).await?
+        } else {
+            let timeout = params.timeout + params.remaining_wait();
+            // The local learner has been slow or has failed, so ask it last.
+            let retry = UseHttp { slow: self.learners.local().map(|(id, _)| id) };
+            self.learners.forward(retry, &path, params.is_linearizable, timeout).await?
+        };
+        let may_hide_cut = params.must_report_cut()
+            && is_from_older_learner(&response)
+            && has_deleted_values(&response);
+        if params.has_new_option() || may_hide_cut {
             refuse_older_learner(&response)?;
         }
+        let response = if is_stream {
+            self.relay_stream(response, None)
+        } else {
+            complete_page(response, Filter::All).await?
+        };
         Ok(with_served_by_header(self.settings.name_of(learner.node()), response))
     }
 }
@@ -108,11 +118,15 @@ impl ValuesService {
             Some(count) => self.start_of_last(params, count, start, list.end).await?,
             None => None,
         };
-        if position.start == Start::Oldest && start_of_last.is_none() {
-            self.check_complete(params, list).await?;
+        let reaches_back = position.start == Start::Oldest && start_of_last.is_none();
+        let reached_cut = reaches_back && self.may_lack_events(params, list).await?;
+        if reached_cut && params.must_be_complete {
+            return Err(self.incomplete_error(params, list));
         }
         let next = list.gaps.next_value(start_of_last.unwrap_or(start));
-        Ok(resumed.moved_to(next))
+        let mut start = resumed.moved_to(next);
+        start.reached_cut = reached_cut;
+        Ok(start)
     }
 
     /// Returns the index from `from` on at which the events of `?since=` can begin.
@@ -128,25 +142,38 @@ impl ValuesService {
         Ok(self.learner.skip_older(from, params.selection.since_ms).await?.min(list.end))
     }
 
-    /// Fails if the read must be complete, but deleted values could have belonged to it. Call this
-    /// for a read that has no lower limit but its time.
-    async fn check_complete(
+    /// Returns whether deleted values could have belonged to the read. Call this for a read that
+    /// has no lower limit but its time.
+    async fn may_lack_events(
         &self,
         params: &EventsRequest,
         list: &ListState,
-    ) -> Result<(), Problem> {
-        if !params.must_be_complete || list.beginning() == Index::FIRST {
-            return Ok(());
+    ) -> Result<bool, Problem> {
+        if list.beginning() == Index::FIRST {
+            return Ok(false);
         }
         let since_ms = params.selection.since_ms;
         let oldest = list.first_value();
-        if since_ms > 0 && oldest < list.end {
-            let oldest = self.learner.details_at(oldest, params.timeout).await;
-            if oldest.map_err(|error| self.read_error(error))?.at_ms < since_ms {
-                return Ok(());
-            }
+        if since_ms == 0 || oldest >= list.end {
+            return Ok(true);
         }
-        Err(self.missing_error(list, list.gaps.next_value(Index::FIRST)))
+        let oldest = self.learner.details_at(oldest, params.timeout).await;
+        Ok(oldest.map_err(|error| self.read_error(error))?.at_ms >= since_ms)
+    }
+
+    /// Returns the 410 for a read that must be complete, but may lack events.
+    fn incomplete_error(&self, params: &EventsRequest, list: &ListState) -> Problem {
+        let hint = if params.last.is_some() || params.form == Form::ReversePage {
+            "leave out complete=true to read the events that are left"
+        } else {
+            "write from=oldest to read the events that are left"
+        };
+        let oldest = list.beginning();
+        self.missing_error(list, list.gaps.next_value(Index::FIRST))
+            .detail(format!(
+                "retention has deleted the values before index {oldest}, so events may be missing"
+            ))
+            .hint(hint)
     }
 
     /// Responds with a page or a stream that begins at `start`.
@@ -163,8 +190,8 @@ impl ValuesService {
         Ok(with_list_headers(&list, response))
     }
 
-    /// Responds with the next page of events. If there is no event yet, waits for one until the
-    /// request's deadline.
+    /// Responds with the next page of events. The search for its first event goes on until the end
+    /// of the list, and then waits for one, each for as long as the request allows.
     async fn respond_with_event_page(
         &self,
         params: &EventsRequest,
@@ -173,6 +200,7 @@ impl ValuesService {
         let mut start = self.cursor_at(&resumed, params.timeout).await;
         let oldest = resumed.list.beginning();
         let deadline = params.wait_deadline;
+        let scan_deadline = params.scan_deadline();
         let closing = &self.streams.closing;
         let mut delivered = self.learner.serving()?.delivered.clone();
         let mut needs_quorum = false;
@@ -185,16 +213,23 @@ impl ValuesService {
                 .plan(next, params.timeout)
                 .await
                 .map_err(|error| self.read_error(error))?;
-            let mut text = Text::event_page(params.selection.clone(), &plan, start, oldest);
             let last = plan.delivered;
             drop(plan);
+            let reached_cut = resumed.reached_cut;
+            let page = PageEnd { cursor: start, oldest, delivered: last, reached_cut };
+            let mut text = Text::event_page(params.selection.clone(), page);
             let (caller, first) = self.produce_first_piece(&mut text, params.timeout).await?;
             start = text.bookmark().unwrap_or(start);
-            let must_respond = Instant::now() >= deadline || closing.is_cancelled();
-            if must_respond || text.found() != Some(0) || start.next <= last {
+            let is_at_end = start.next > last;
+            let is_late = Instant::now() >= if is_at_end { deadline } else { scan_deadline };
+            if is_late || closing.is_cancelled() || text.found() != Some(0) {
                 return Ok(self.respond_starting_with_piece(caller, first, text));
             }
             drop((caller, first));
+            if !is_at_end {
+                needs_quorum = false;
+                continue;
+            }
             sleep(PAUSE_AFTER_NO_MATCH).await;
             let grown = async { delivered.wait_for(|index| *index >= start.next).await.is_ok() };
             // A learner that is cut off also receives no values, so it cannot tell whether writes

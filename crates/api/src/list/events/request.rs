@@ -14,17 +14,17 @@ use paxosd_node::learner::Selection;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use tokio::time::Instant;
 
-use crate::list::parse_read_query;
 use crate::list::position::{parse_position, position_options};
 use crate::list::stream::StreamOptions;
-use crate::request::{key_or_prefix, millis_option};
+use crate::list::values::parse_limit;
+use crate::request::{is_linearizable, key_or_prefix, millis_option, timeout_of};
 
 /// The longest time that a page waits for an event. Many proxies time out after a minute.
 const EVENT_WAIT_MAX: Duration = Duration::from_secs(50);
 
 /// The options that a learner gets as the caller has sent them.
 const FORWARDED_OPTIONS: &str =
-    "key prefix limit values consistency timeout_ms pretty since reverse complete";
+    "key prefix limit values consistency timeout_ms pretty since until reverse";
 
 /// A parsed `GET /events` request. The caller's permission to read the selected event names has
 /// already been checked.
@@ -35,8 +35,11 @@ pub(super) struct EventsRequest {
     pub(super) position: Position,
     /// How many of the newest events the reader begins with. `None` if it has named a position.
     pub(super) last: Option<usize>,
-    /// Whether the read must fail if deleted values could have belonged to it.
+    /// Whether the read must fail if deleted values could have belonged to it. Otherwise it returns
+    /// what is left, and says so.
     pub(super) must_be_complete: bool,
+    /// Whether a stream begins at the oldest value only because of `?from=oldest`.
+    streams_from_oldest: bool,
     pub(super) is_linearizable: bool,
     /// If no event matches yet, a request for a page waits for one until this time.
     pub(super) wait_deadline: Instant,
@@ -65,41 +68,64 @@ impl EventsRequest {
         let names = key_or_prefix(query)?;
         scope.check_read(&names).map_err(|why| out_of_scope(scope, why))?;
         let form = parse_form(request)?;
-        let (reading, timeout) = parse_read_query(config, query)?;
-        let limit = match form {
-            Form::Stream(_) => usize::MAX,
-            Form::Page | Form::ReversePage => reading.limit.try_into().unwrap_or(usize::MAX),
+        let is_from_oldest = query.get("from") == Some("oldest");
+        if is_from_oldest && form == Form::ReversePage {
+            return Err(bad_query("`reverse` ends at the oldest event, so it cannot begin there"));
+        }
+        let from = if is_from_oldest { None } else { query.parse("from")? };
+        let position = parse_position(request, from, Start::From)?;
+        let last = parse_last(config, query)?;
+        let limit = match (form, last) {
+            (Form::Stream(_), _) => usize::MAX,
+            (_, Some(count)) if query.get("limit").is_none() && position.is_none() => count,
+            _ => parse_limit(config, query)?,
         };
-        let since_ms = parse_since(query)?;
-        let position = parse_position(request, Start::From)?;
-        let last = parse_last(config, query)?.filter(|_| position.is_none());
+        let last = last.filter(|_| position.is_none());
+        let since_ms = parse_time(query, "since")?;
+        let until_ms = parse_time(query, "until")?;
+        if since_ms.zip(until_ms).is_some_and(|(since, until)| until < since) {
+            return Err(bad_query("`until` is before `since`"));
+        }
         let start = match form {
-            Form::Stream(_) if since_ms.is_some() || last.is_some() => Start::Oldest,
+            Form::Stream(_) if is_from_oldest || since_ms.is_some() || last.is_some() => {
+                Start::Oldest
+            }
             Form::Stream(_) | Form::ReversePage => Start::End,
             Form::Page => Start::Oldest,
         };
+        let wants_what_is_left = is_from_oldest || last.is_some() || form == Form::ReversePage;
         let wait = Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0));
         let has_values = query.flag("values", true)?;
+        let since_ms = since_ms.unwrap_or(0);
         Ok(Self {
-            selection: Selection { names, since_ms: since_ms.unwrap_or(0), limit, has_values },
+            selection: Selection { names, since_ms, until_ms, limit, has_values },
             form,
-            position: position.unwrap_or(Position { start, earlier: None }),
             last,
-            must_be_complete: query.flag("complete", false)?,
-            is_linearizable: reading.linearizable,
+            must_be_complete: query.flag("complete", !wants_what_is_left)?,
+            streams_from_oldest: is_from_oldest && position.is_none() && form != Form::Page,
+            position: position.unwrap_or(Position { start, earlier: None }),
+            is_linearizable: is_linearizable(query)?,
             wait_deadline: Instant::now() + wait.min(EVENT_WAIT_MAX),
-            timeout,
+            timeout: timeout_of(config, query)?,
         })
     }
 
-    /// Returns whether the request has an option that learners before 0.5.0 do not know.
-    pub(super) fn has_new_option(&self) -> bool {
-        let has_new_form = match self.form {
-            Form::Page => false,
-            Form::ReversePage => true,
-            Form::Stream(options) => options.is_any_set(),
-        };
-        has_new_form || self.must_be_complete || self.last.is_some() || self.selection.since_ms > 0
+    /// Returns whether the request has an option that learners of 0.5.0 do not know.
+    pub(super) const fn has_new_option(&self) -> bool {
+        let reports_progress =
+            matches!(self.form, Form::Stream(options) if options.reports_progress());
+        reports_progress || self.streams_from_oldest || self.selection.until_ms.is_some()
+    }
+
+    /// Returns whether the response alone tells the reader that retention has cut it short.
+    pub(super) fn must_report_cut(&self) -> bool {
+        !self.must_be_complete && (self.last.is_some() || self.form == Form::ReversePage)
+    }
+
+    /// Returns until when a page that has no event yet goes on scanning. The other half of the
+    /// timeout is left for the quorum and for the response.
+    pub(super) fn scan_deadline(&self) -> Instant {
+        self.wait_deadline.max(Instant::now() + self.timeout / 2)
     }
 
     /// Returns how much longer a page may wait for an event.
@@ -122,6 +148,8 @@ impl EventsRequest {
         };
         path.extend(FORWARDED_OPTIONS.split(' ').filter_map(option));
         path.extend(self.last.map(|count| format!("&last={count}")));
+        path.extend(self.streams_from_oldest.then_some("&from=oldest"));
+        path += if self.must_be_complete { "&complete=true" } else { "&complete=false" };
         path + &position_options(&self.position)
     }
 }
@@ -130,10 +158,13 @@ fn parse_form(request: &Request<Incoming>) -> Result<Form, Problem> {
     let query = Query::of(request.uri());
     let is_reverse = query.flag("reverse", false)?;
     if !query.flag("stream", sse::is_preferred(request.headers()))? {
+        if query.get("progress_ms").is_some() {
+            return Err(bad_query("a page takes no `progress_ms`").hint("add stream=true"));
+        }
         return Ok(if is_reverse { Form::ReversePage } else { Form::Page });
     }
-    if query.get("limit").is_some() {
-        return Err(bad_query("a stream has no end, so it takes no `limit`"));
+    if let Some(name) = ["limit", "until"].into_iter().find(|name| query.get(name).is_some()) {
+        return Err(bad_query(&format!("a stream has no end, so it takes no `{name}`")));
     }
     if is_reverse {
         let hint = "write last=N to begin a stream with the newest N events";
@@ -142,15 +173,15 @@ fn parse_form(request: &Request<Incoming>) -> Result<Form, Problem> {
     StreamOptions::of(request).map(Form::Stream)
 }
 
-/// Parses `?since=` into milliseconds since 1970.
-fn parse_since(query: Query<'_>) -> Result<Option<u64>, Problem> {
-    let Some(text) = query.bytes("since") else { return Ok(None) };
+/// Parses the option `name` into milliseconds since 1970.
+fn parse_time(query: Query<'_>, name: &str) -> Result<Option<u64>, Problem> {
+    let Some(text) = query.bytes(name) else { return Ok(None) };
     let text = String::from_utf8_lossy(&text);
     // In a query, the unescaped `+` of an offset has become a space.
-    let since_ms = parse_rfc3339(&text).or_else(|| parse_rfc3339(&text.replace(' ', "+")));
-    since_ms.map(Some).ok_or_else(|| {
-        bad_query(&format!("since={text} is not a time"))
-            .hint("write a time with its zone, such as since=2027-01-05T14:30:00Z")
+    let time_ms = parse_rfc3339(&text).or_else(|| parse_rfc3339(&text.replace(' ', "+")));
+    time_ms.map(Some).ok_or_else(|| {
+        bad_query(&format!("{name}={text} is not a time"))
+            .hint(format!("write a time with its zone, such as {name}=2027-01-05T14:30:00Z"))
     })
 }
 

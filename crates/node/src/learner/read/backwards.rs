@@ -11,7 +11,7 @@ use paxosd_core::name_index::{Candidates, Direction, Search};
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::types::Index;
 
-use super::text::{CANDIDATES_MAX, GUIDED_BYTES_MAX, SCAN_BYTES_MAX};
+use super::text::{GUIDED_BYTES_MAX, SCAN_BYTES_MAX};
 use super::{Caller, EntryVisitor, Missing, Selection};
 use crate::learner::LearnerHandle;
 
@@ -123,7 +123,7 @@ impl LearnerHandle {
         limit: usize,
     ) -> Option<Guide> {
         let names = selection.names.clone();
-        let limit = limit.min(CANDIDATES_MAX);
+        let limit = selection.candidates_for(limit);
         let search = Search { names, range, direction: Direction::Backwards, limit };
         Some(match self.search_names(search).await? {
             Candidates::All { boundary } => Guide { candidates: None, boundary },

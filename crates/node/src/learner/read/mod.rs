@@ -3,12 +3,14 @@
 //! [`tail`] holds the newest values in memory, and *marks* give the positions of older ones on
 //! disk. [`text`] formats the values, and [`pieces`] bounds the memory of responses that are read
 //! slowly. Short replies to gateways are sent over links ([`pages`]), and all others over HTTP.
-//! [`forwards`] and [`backwards`] select events by their names.
+//! [`forwards`] and [`backwards`] select events by their names, and [`omitted`] makes up for the
+//! values that a page leaves out.
 
 mod backwards;
 mod entries;
 mod forwards;
 mod newest;
+mod omitted;
 mod pages;
 mod pieces;
 mod search;
@@ -16,6 +18,7 @@ mod tail;
 mod text;
 mod visit;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,13 +30,13 @@ use paxosd_core::types::Index;
 pub use self::backwards::EarlierEvents;
 use self::newest::NewestValuesSearch;
 pub use self::newest::Wanted;
-pub(super) use self::pages::{PendingReadReplies, link_read_reply};
+pub(super) use self::pages::PendingReadReplies;
 use self::pieces::PiecePermit;
 pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;
-pub use self::text::{KeyField, Origin, Selection, Text};
+pub use self::text::{KeyField, Origin, PageEnd, Selection, Text};
 pub(super) use self::visit::EntryVisitor;
 use super::{Call, LearnerHandle};
 use crate::inbox::Input;
@@ -55,6 +58,10 @@ pub struct Plan {
     pub until: Index,
     /// The highest index delivered.
     pub delivered: Index,
+    /// The indices from the oldest value that the learner has, through its newest value.
+    pub stored: Range<Index>,
+    /// How far the read can go beyond `until`: to the end of the list, or to the next gap.
+    pub until_max: Index,
     /// Where the first values of the range are stored.
     pub place: ValueSource,
 }
@@ -345,6 +352,7 @@ mod tests {
     use paxosd_core::paxos::learner::Inquiry;
     use paxosd_core::paxos::log_file::{LogFile, Marks};
     use paxosd_core::paxos::state_machine::Outcome;
+    use paxosd_core::reads::Filter;
     use paxosd_core::types::{CommandId, NodeId, Role, Sequence, SessionId, Slot};
     use paxosd_storage::{Directory, Identity, Reader, scan};
     use tempfile::TempDir;
@@ -439,7 +447,7 @@ mod tests {
         let values = long_values();
         let (learner, _log) = learner(&values, 20);
         let plan = learner.ask(|reply| Call::Find(Index::FIRST, Index::new(51), reply));
-        let mut text = Text::page(&plan.await.unwrap());
+        let mut text = Text::page(&plan.await.unwrap(), None, Filter::All);
         let caller = learner.room.caller();
         let mut all = Vec::new();
         let mut pieces = 0;

@@ -5,24 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxosd_core::paxos::message::ReadPage;
-use paxosd_core::types::{EpochDigest, NodeId};
-
-use super::Plan;
-use super::text::Text;
+use paxosd_core::types::NodeId;
 
 /// The bytes that the reply to one read needs in a message, in addition to its body.
 const PAGE_OVERHEAD_BYTES: usize = 32;
-
-/// Returns the reply to the gateway's read `number`. Its body is `None` if the values are on disk
-/// or too long, so that the gateway retries over HTTP.
-pub(in crate::learner) fn link_read_reply(
-    number: u64,
-    plan: &Plan,
-    history: Option<EpochDigest>,
-) -> ReadPage {
-    let text = Text::page(plan).in_history(history);
-    ReadPage { number, body: plan.short_with_names(&text).map(|values| text.whole(&values)) }
-}
 
 /// The replies to reads, grouped by gateway. They are sent together after a batch of inputs is
 /// handled.

@@ -127,9 +127,11 @@ impl Tail {
     /// at indices that a restore has skipped.
     pub(in crate::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
         let delivered = self.delivered_index;
-        let until = until.min(delivered.next()).max(from);
-        let first_stored = self.skipped_indices.next_value(from.max(self.oldest_index));
-        let until = self.skipped_indices.next_gap(first_stored).map_or(until, |gap| until.min(gap));
+        let gaps = &self.skipped_indices;
+        let first_stored = gaps.next_value(from.max(self.oldest_index));
+        let end = delivered.next().max(from);
+        let until_max = gaps.next_gap(first_stored).map_or(end, |gap| end.min(gap));
+        let until = until.max(from).min(until_max);
         let first_in_memory =
             self.entries.get(self.position_of_entry_with(from)).map(|entry| entry.first_index);
         let mark = marks.partition_point(|mark| mark.index <= from).checked_sub(1);
@@ -146,7 +148,8 @@ impl Tail {
             }
             Some(_) | None => ValueSource::Memory(self.entries_between(from, until)),
         };
-        Plan { linearizable: false, from, until, delivered, place: source }
+        let stored = gaps.next_value(self.oldest_index)..gaps.values_before(delivered.next()).end;
+        Plan { linearizable: false, from, until, delivered, stored, until_max, place: source }
     }
 
     /// Returns the entries with the values from `from` up to but excluding `until`. Stops early
@@ -170,6 +173,7 @@ impl Tail {
 pub(super) mod tests {
     use bytes::Bytes;
     use paxosd_core::paxos::state_machine::{Delivered, StateMachine};
+    use paxosd_core::reads::Filter;
     use paxosd_core::types::{
         Ballot, Batch, Command, CommandId, FormatVersion, Incarnation, LogLimits, NodeId,
         Operation, ProposerId, Sequence, SessionId,
@@ -214,7 +218,7 @@ pub(super) mod tests {
 
     /// Returns the indices of the values that `plan` has located in memory.
     fn found(plan: &Plan) -> Vec<u64> {
-        let values = plan.short(&Text::page(plan)).unwrap();
+        let values = plan.short(&Text::page(plan, None, Filter::All)).unwrap();
         values.iter().map(|value| value.index.get()).collect()
     }
 

@@ -11,7 +11,6 @@ use paxosd_core::types::Index;
 
 use super::{KeyField, Text, VALUE_OVERHEAD_BYTES, ValueFormat};
 use crate::clock::rfc3339;
-use crate::learner::Plan;
 
 /// One chunk of a response ends after scanning this many bytes of the log, even if no event
 /// matched.
@@ -21,7 +20,7 @@ pub(in crate::learner::read) const SCAN_BYTES_MAX: usize = 4 << 20;
 pub(in crate::learner::read) const GUIDED_BYTES_MAX: usize = 64 << 20;
 
 /// A reader takes at most this many indices from the index of names at a time.
-pub(in crate::learner::read) const CANDIDATES_MAX: usize = 1024;
+const CANDIDATES_MAX: usize = 1024;
 
 /// A reader asks the index of names once it has scanned this many bytes without finding an event.
 const UNMATCHED_BYTES_MAX: usize = 64 << 10;
@@ -37,6 +36,8 @@ pub struct Selection {
     pub names: KeyRange,
     /// Events from before this time are left out. It counts milliseconds since 1970.
     pub since_ms: u64,
+    /// Events from this time on are left out.
+    pub until_ms: Option<u64>,
     /// The maximum number of events in a page.
     pub limit: usize,
     /// Whether to include each event's value.
@@ -48,8 +49,8 @@ pub struct Selection {
 pub(super) struct EventFilter {
     /// Which events the reader has requested.
     selection: Selection,
-    /// `None` for a stream.
-    page: Option<Page>,
+    /// The end of the page, with the position before it. `None` for a stream.
+    page: Option<PageEnd>,
     /// How many events have been written completely.
     events_written: usize,
     /// How many bytes of the log were scanned for the current chunk of the response.
@@ -65,27 +66,37 @@ pub(super) struct EventFilter {
     searched_until: Index,
 }
 
-/// What a page says besides its events.
+/// What a page of events says besides its events.
 #[derive(Debug, Clone, Copy)]
-struct Page {
-    /// The reader's position before the page.
-    start: Bookmark,
+pub struct PageEnd {
+    /// The reader's position.
+    pub cursor: Bookmark,
     /// The index at which the list begins.
-    oldest: Index,
+    pub oldest: Index,
     /// The highest delivered index.
-    delivered: Index,
+    pub delivered: Index,
+    /// Whether the read has reached back to values that retention has deleted.
+    pub reached_cut: bool,
 }
 
-impl Selection {
-    /// Returns the fields with which each page of events ends. `oldest` is the index at which the
-    /// list begins.
+impl PageEnd {
+    /// Returns the text that follows the last event of the page.
     #[must_use]
-    pub fn page_suffix(cursor: Bookmark, oldest: Index, delivered: Index) -> String {
+    pub fn to_text(self, has_more: bool) -> String {
+        let Self { cursor, oldest, delivered, reached_cut } = self;
         let next = cursor.next;
         format!(
             "],\"next_index\":{next},\"delivered_index\":{delivered},\"oldest_index\":{oldest},\
-             \"cursor\":\"{cursor}\"}}\n"
+             \"cursor\":\"{cursor}\",\"reached_cut\":{reached_cut},\"has_more\":{has_more}}}\n"
         )
+    }
+}
+
+impl Selection {
+    /// Returns how many indices to take from the index of names, if `wanted` events are missing.
+    /// That index does not know times, so after `until_ms` all its results are in vain.
+    pub(in crate::learner::read) fn candidates_for(&self, wanted: usize) -> usize {
+        if self.until_ms.is_some() { CANDIDATES_MAX } else { wanted.clamp(1, CANDIDATES_MAX) }
     }
 
     pub(in crate::learner::read) const fn is_one_name(&self) -> bool {
@@ -101,7 +112,8 @@ impl Selection {
 
     /// Splits the `stored` value, if it is a selected event.
     fn selected(&self, stored: &ValueAt) -> Option<Named> {
-        Named::within(&stored.value, &self.names).filter(|_| stored.at_ms >= self.since_ms)
+        let times = self.since_ms..self.until_ms.unwrap_or(u64::MAX);
+        Named::within(&stored.value, &self.names).filter(|_| times.contains(&stored.at_ms))
     }
 
     /// Formats the part of an event's JSON object that precedes its value.
@@ -115,7 +127,7 @@ impl Selection {
 }
 
 impl EventFilter {
-    fn new(selection: Selection, page: Option<Page>) -> Box<Self> {
+    fn new(selection: Selection, page: Option<PageEnd>) -> Box<Self> {
         Box::new(Self {
             selection,
             page,
@@ -135,17 +147,16 @@ impl EventFilter {
 }
 
 impl Text {
-    /// Creates a page of the delivered events from the start of `plan` on, for a reader whose
-    /// position is `start`. The page may end earlier. `oldest` is the index at which the list
-    /// begins.
+    /// Creates a page of the delivered events after the cursor of `page`. The page may end before
+    /// the last of them.
     #[must_use]
-    pub fn event_page(selection: Selection, plan: &Plan, start: Bookmark, oldest: Index) -> Self {
-        let page = Page { start, oldest, delivered: plan.delivered };
+    pub fn event_page(selection: Selection, page: PageEnd) -> Self {
+        let from = page.cursor.next;
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"events\":["),
-            unwritten_suffix: Some(String::new()),
+            unwritten_suffix: Some(""),
             filter: Some(EventFilter::new(selection, Some(page))),
-            ..Self::of(ValueFormat::Object, plan.from, plan.delivered.next().max(plan.from))
+            ..Self::of(ValueFormat::Object, from, page.delivered.next().max(from))
         }
     }
 
@@ -166,7 +177,7 @@ impl Text {
     /// this is not a page of events.
     #[must_use]
     pub fn bookmark(&self) -> Option<Bookmark> {
-        Some(self.bookmark_from(self.filter.as_ref()?.page?.start))
+        Some(self.bookmark_from(self.filter.as_ref()?.page?.cursor))
     }
 }
 
@@ -198,7 +209,9 @@ impl Text {
             names: names.clone(),
             range: self.next_index..self.end_index,
             direction: Direction::Forwards,
-            limit: (limit - filter.events_written).clamp(1, CANDIDATES_MAX),
+            limit: filter
+                .selection
+                .candidates_for((limit - filter.events_written).saturating_add(1)),
         })
     }
 
@@ -237,7 +250,9 @@ impl Text {
             }
             let was_split = self.is_inside_value();
             if let Some(named) = filter.selection.selected(value) {
-                if !self.write_event(filter, &named, value, piece, bytes_max) {
+                // A full page goes on up to the next event, to find out whether there is one.
+                let is_full = filter.events_written == filter.selection.limit;
+                if is_full || !self.write_event(filter, &named, value, piece, bytes_max) {
                     return false;
                 }
                 filter.events_written += 1;
@@ -246,7 +261,7 @@ impl Text {
             while filter.candidates.front().is_some_and(|index| *index < self.next_index) {
                 filter.candidates.pop_front();
             }
-            if was_split || filter.events_written == filter.selection.limit {
+            if was_split {
                 return false;
             }
         }
@@ -305,11 +320,11 @@ impl Text {
         filter.scanned_bytes = 0;
         filter.guided_bytes = 0;
         let end = match filter.page.zip(cursor) {
-            Some((Page { oldest, delivered, .. }, cursor)) => {
+            Some((page, cursor)) => {
                 self.end_index = next;
                 self.unwritten_suffix = None;
                 let prefix = self.unwritten_prefix.take().unwrap_or_default();
-                prefix.to_owned() + &Selection::page_suffix(cursor, oldest, delivered)
+                prefix.to_owned() + &PageEnd { cursor, ..page }.to_text(next <= page.delivered)
             }
             None if piece.is_empty() => self.position_report(),
             None => return,

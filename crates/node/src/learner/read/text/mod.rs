@@ -3,20 +3,20 @@
 
 mod events;
 mod key_field;
-
-use std::io::Write as _;
+mod page;
 
 use bytes::Bytes;
 use paxosd_core::kv::Named;
 use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
-use paxosd_core::reads::Bookmark;
+use paxosd_core::reads::{Bookmark, Filter};
 use paxosd_core::types::{CommandId, EpochDigest, Index};
 use serde::Serialize;
 
 use self::events::EventFilter;
-pub use self::events::Selection;
-pub(super) use self::events::{CANDIDATES_MAX, GUIDED_BYTES_MAX, SCAN_BYTES_MAX};
+pub(super) use self::events::{GUIDED_BYTES_MAX, SCAN_BYTES_MAX};
+pub use self::events::{PageEnd, Selection};
 pub use self::key_field::KeyField;
+use self::page::ValuePage;
 use super::Plan;
 use crate::clock::date_time;
 
@@ -34,22 +34,21 @@ pub struct Text {
     /// The text before the first value. `None` once it is written.
     unwritten_prefix: Option<&'static str>,
     /// The text after the last value. `None` once it is written.
-    unwritten_suffix: Option<String>,
+    unwritten_suffix: Option<&'static str>,
     /// The index of the next value to write.
     next_index: Index,
     /// How many bytes of the next value have been written already.
     next_value_bytes_written: usize,
     /// The index after the last value.
     end_index: Index,
-    /// The digest of the cluster's first epoch. A paginated response reports it as `history`, so
-    /// that a reader can notice that the list was restored from a backup.
-    history: Option<EpochDigest>,
+    /// Present if this is a page of values.
+    page: Option<Box<ValuePage>>,
     /// The id of the write that appended the last written value.
     last_command_id: Option<CommandId>,
     /// Present if only values with certain names are wanted.
     filter: Option<Box<EventFilter>>,
-    /// Whether values that have a name are left out.
-    omits_named: bool,
+    /// Which values are written, unless there is a `filter` by names.
+    shown: Filter,
     /// The first and the last index of the values in a page that have a name. The page lists these
     /// names after its values. It reads them again for that, because they could take megabytes.
     named_indices: Option<(Index, Index)>,
@@ -100,34 +99,24 @@ impl Origin {
 }
 
 impl Text {
-    /// Creates a JSON page with the values of `plan` in an array, followed by their indices.
+    /// Creates a JSON page with the values of `plan` in an array, followed by their indices. For
+    /// each value that `shown` omits, the page takes a later one. `history` identifies this
+    /// incarnation of the list: each restore from a backup begins a new history.
     #[must_use]
-    pub fn page(plan: &Plan) -> Self {
-        let Plan { linearizable, from, until, delivered, .. } = *plan;
-        let consistency = if linearizable { "linearizable" } else { "stale" };
-        let tail = format!(
-            "],\"first_index\":{from},\"next_index\":{until},\"delivered_index\":{delivered},\
-             \"consistency\":\"{consistency}\"}}\n"
-        );
-        let value_format = ValueFormat::Item { is_first: true };
+    pub fn page(plan: &Plan, history: Option<EpochDigest>, shown: Filter) -> Self {
         Self {
             unwritten_prefix: Some("{\"ok\":true,\"values\":["),
-            unwritten_suffix: Some(tail),
-            ..Self::of(value_format, from, until)
+            unwritten_suffix: Some(""),
+            page: Some(Box::new(ValuePage::new(plan, history, shown))),
+            shown,
+            ..Self::of(ValueFormat::Item { is_first: true }, plan.from, plan.until)
         }
     }
 
-    /// Sets the `history` field of a paginated response. It identifies this incarnation of the
-    /// list: each restore from a backup begins a new history.
+    /// Makes a stream send only the values that `shown` lets through.
     #[must_use]
-    pub fn in_history(self, history: Option<EpochDigest>) -> Self {
-        Self { history, ..self }
-    }
-
-    /// Makes a page or a stream leave out the values that have a name, if `omits_named` is set.
-    #[must_use]
-    pub fn omitting_named(self, omits_named: bool) -> Self {
-        Self { omits_named, ..self }
+    pub fn showing(self, shown: Filter) -> Self {
+        Self { shown, ..self }
     }
 
     /// Makes a stream use cursors as its ids, if there is a `first_cursor`. That cursor must be the
@@ -156,10 +145,9 @@ impl Text {
     /// `plan` must not be empty.
     #[must_use]
     pub fn object(plan: &Plan) -> Self {
-        let tail = Some("\n".to_owned());
         Self {
             unwritten_prefix: Some("{\"ok\":true,"),
-            unwritten_suffix: tail,
+            unwritten_suffix: Some("\n"),
             ..Self::of(ValueFormat::Object, plan.from, plan.from.next())
         }
     }
@@ -181,10 +169,10 @@ impl Text {
             next_index: next,
             next_value_bytes_written: 0,
             end_index: until,
-            history: None,
+            page: None,
             last_command_id: None,
             filter: None,
-            omits_named: false,
+            shown: Filter::All,
             named_indices: None,
             first_cursor: None,
         }
@@ -222,9 +210,17 @@ impl Text {
         }
     }
 
-    /// Writes the entire text at once. `values` must contain all its values.
+    /// Returns the entire text of `plan`, if its values are in memory and short, and none of them
+    /// is omitted.
     #[must_use]
-    pub fn whole(mut self, values: &[ValueAt]) -> Bytes {
+    pub fn at_once(&self, plan: &Plan) -> Option<Bytes> {
+        let values = plan.short_with_names(self)?;
+        let omits_any = values.iter().any(|value| self.shown.omits(&value.value));
+        (!omits_any).then(|| self.clone().whole(&values))
+    }
+
+    /// Writes the entire text at once. `values` must contain all its values.
+    fn whole(mut self, values: &[ValueAt]) -> Bytes {
         let mut piece = Vec::new();
         self.write(values, &mut piece, usize::MAX);
         if matches!(self.value_format, ValueFormat::Name { .. }) {
@@ -241,7 +237,15 @@ impl Text {
         bytes_max: usize,
     ) -> bool {
         let Some(mut filter) = self.filter.take() else {
-            return self.write(&entry.stored_in(self.next_index, self.end_index), piece, bytes_max);
+            loop {
+                let end = self.end_index;
+                let wants_more =
+                    self.write(&entry.stored_in(self.next_index, end), piece, bytes_max);
+                // An omitted value can extend a page to further values of the same entry.
+                if !wants_more || self.end_index <= end {
+                    return wants_more;
+                }
+            }
         };
         let has_capacity = self.write_events(&mut filter, entry, piece, bytes_max);
         self.filter = Some(filter);
@@ -275,29 +279,21 @@ impl Text {
             self.end_index = last.next();
             return false;
         }
-        self.write_suffix(piece).expect("a vector takes all bytes");
-        false
-    }
-
-    /// Appends the text that follows the last value. If `self.history` is set, inserts the JSON
-    /// fields `history` and `last_request_id` before the closing brace.
-    fn write_suffix(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
-        let tail = self.unwritten_suffix.take().unwrap_or_default();
-        let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
-            return piece.write_all(tail.as_bytes());
-        };
-        piece.reserve_exact(VALUE_OVERHEAD_BYTES / 2);
-        write!(piece, "{fields},\"history\":\"{history}\"")?;
-        if let Some(last) = self.last_command_id {
-            write!(piece, ",\"last_request_id\":\"{}\"", last.request_id())?;
+        let Some(suffix) = self.unwritten_suffix.take() else { return false };
+        piece.extend_from_slice(suffix.as_bytes());
+        if let Some(page) = &self.page {
+            piece.reserve_exact(VALUE_OVERHEAD_BYTES / 2);
+            page.write_end(self.last_command_id, piece).expect("a vector takes all bytes");
         }
-        piece.write_all(b"}\n")
+        false
     }
 
     /// Appends as much of `value` as fits. Returns whether the value is now completely written.
     fn write_value(&mut self, value: &ValueAt, piece: &mut Vec<u8>, bytes_max: usize) -> bool {
         let named = Named::split(&value.value);
-        let key = named.map(|(name, _)| KeyField::of(name).to_json_member());
+        let is_omitted = self.shown.omits(&value.value);
+        let shows_name = !is_omitted || self.shown == Filter::Unnamed;
+        let key = named.filter(|_| shows_name).map(|(name, _)| KeyField::of(name).to_json_member());
         let overhead_bytes = VALUE_OVERHEAD_BYTES + key.as_ref().map_or(0, String::len);
         if !self.is_inside_value() && !piece.is_empty() && piece.len() + overhead_bytes > bytes_max
         {
@@ -313,14 +309,11 @@ impl Text {
             self.next_index = value.index.next();
             return true;
         }
-        if named.is_some() && matches!(self.value_format, ValueFormat::Item { .. }) {
+        if key.is_some() && self.page.is_some() {
             self.named_indices.get_or_insert((value.index, value.index)).1 = value.index;
         }
-        if named.is_some() && self.omits_named {
-            self.advance_past(value);
-            if self.value_format == ValueFormat::Event {
-                piece.extend_from_slice(self.position_report().as_bytes());
-            }
+        if is_omitted {
+            self.omit(value, piece);
             return true;
         }
         if !self.is_inside_value() {
@@ -331,7 +324,24 @@ impl Text {
         }
         self.write_value_suffix(value, piece);
         self.advance_past(value);
+        if let Some(page) = &mut self.page {
+            self.end_index = page.pass(value, false);
+        }
         true
+    }
+
+    /// Passes `value` without writing it. A stream says so, unless its reader has asked for that.
+    fn omit(&mut self, value: &ValueAt, piece: &mut Vec<u8>) {
+        self.advance_past(value);
+        if let Some(page) = &mut self.page {
+            self.end_index = page.pass(value, true);
+            return;
+        }
+        if self.shown != Filter::Unnamed {
+            let notice = format!("event: omitted\ndata: {{\"index\":{}}}\n", value.index);
+            piece.extend_from_slice(notice.as_bytes());
+        }
+        piece.extend_from_slice(self.position_report().as_bytes());
     }
 
     /// Records that `value` is done, and moves on to the next index.
@@ -445,7 +455,13 @@ mod tests {
         let from = Index::new(from);
         let until = Index::new(until);
         let source = ValueSource::Memory(Vec::new());
-        Plan { linearizable: false, from, until, delivered: Index::new(9), place: source }
+        let (delivered, until_max) = (Index::new(9), Index::new(10));
+        let stored = Index::FIRST..until_max;
+        Plan { linearizable: false, from, until, delivered, stored, until_max, place: source }
+    }
+
+    fn page(from: u64, until: u64, shown: Filter) -> Text {
+        Text::page(&plan(from, until), None, shown)
     }
 
     /// Writes all of `text` in pieces of about `bytes_max` bytes, and joins them.
@@ -464,8 +480,9 @@ mod tests {
     fn pieces_of_any_size_make_the_same_response() {
         let mut events = Text::events(Index::new(2));
         events.extend(Index::new(10));
-        let page = Text::page(&plan(1, 10));
-        for text in [page, Text::page(&plan(3, 3)), Text::object(&plan(2, 3)), events] {
+        for text in
+            [page(1, 10, Filter::All), page(3, 3, Filter::All), Text::object(&plan(2, 3)), events]
+        {
             let whole = String::from_utf8(text.clone().whole(&values()).into()).unwrap();
             for bytes_max in [VALUE_OVERHEAD_BYTES + 1, 1000, 4096] {
                 assert_eq!(joined(text.clone(), bytes_max), whole);
@@ -475,25 +492,43 @@ mod tests {
 
     #[test]
     fn a_page_holds_its_values_as_they_were_written() {
-        let page = joined(Text::page(&plan(3, 5)), 1000);
-        let tail = "\"first_index\":3,\"next_index\":5,\"delivered_index\":9";
-        let page = page.strip_suffix(&format!(",{tail},\"consistency\":\"stale\"}}\n")).unwrap();
-        assert_eq!(page, "{\"ok\":true,\"values\":[[1,\n2,\r\n3],0]");
+        assert_eq!(
+            joined(page(3, 5, Filter::All), 1000),
+            "{\"ok\":true,\"values\":[[1,\n2,\r\n3],0],\"first_index\":3,\"next_index\":5,\
+             \"delivered_index\":9,\"consistency\":\"stale\",\
+             \"has_older\":true,\"has_more\":true}\n"
+        );
     }
 
     #[test]
     fn a_page_lists_the_names_of_its_values_and_can_leave_those_values_out() {
-        let read = |omits_named| -> serde_json::Value {
-            let page = Text::page(&plan(6, 10)).omitting_named(omits_named);
-            serde_json::from_str(&joined(page, 1000)).unwrap()
+        let read = |shown| -> serde_json::Value {
+            serde_json::from_str(&joined(page(6, 10, shown), 1000)).unwrap()
         };
         let keys = serde_json::json!([
             { "index": 6, "key": "a\"" }, { "index": 8, "key_base64": "/w==" },
         ]);
-        let [all, unnamed] = [false, true].map(read);
+        let [all, unnamed] = [Filter::All, Filter::Unnamed].map(read);
         assert_eq!((&all["keys"], all["values"].as_array().unwrap().len()), (&keys, 4));
         assert_eq!(unnamed["values"], serde_json::json!([0, [1, 2, 3]]));
         assert_eq!((&unnamed["keys"], &unnamed["next_index"]), (&keys, &10.into()));
+    }
+
+    #[test]
+    fn omitted_values_do_not_count_towards_the_limit_of_a_page() {
+        for (from, limit, indices, next) in
+            [(6, 1, &[7][..], 8), (5, 2, &[5, 7], 8), (6, 2, &[7, 9], 10), (7, 3, &[7, 9], 10)]
+        {
+            let text = joined(page(from, from + limit, Filter::Unlimited), 1000);
+            let page: serde_json::Value = serde_json::from_str(&text).unwrap();
+            assert_eq!(page["indices"], serde_json::json!(indices), "{from} {limit}");
+            assert_eq!(page["values"].as_array().unwrap().len(), indices.len());
+            assert_eq!(
+                (&page["next_index"], &page["has_more"]),
+                (&next.into(), &(next < 10).into())
+            );
+            assert_eq!(page.get("keys"), None);
+        }
     }
 
     #[test]
