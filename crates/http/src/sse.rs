@@ -176,6 +176,9 @@ impl Reader {
 
     /// Like [`Reader::read`], but without a limit on the length of an event. A watch event can be
     /// very long, because it covers a whole revision, and one revision can delete all keys.
+    ///
+    /// # Panics
+    /// Never: no event can be larger than all memory.
     pub fn read_unlimited(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_with_limit(bytes, usize::MAX).expect("no event is larger than all memory")
     }

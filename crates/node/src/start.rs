@@ -79,6 +79,9 @@ pub struct RunningNode {
 impl PreparedNode {
     /// Prepares the node `me` for its start. `incarnation` identifies this run of the process, so
     /// all nodes of the process get the same value.
+    ///
+    /// # Errors
+    /// When the credentials of the node cannot be read.
     pub fn new(
         config: &Config,
         me: NodeConfig,
@@ -188,6 +191,9 @@ impl PreparedNode {
     }
 
     /// Reads the node's directory, and starts its tasks.
+    ///
+    /// # Errors
+    /// When the directory cannot be opened.
     pub async fn start(self) -> anyhow::Result<RunningNode> {
         let Self {
             shared,

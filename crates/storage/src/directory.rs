@@ -67,6 +67,9 @@ impl Directory {
     /// identity file, and refuses a directory with an unfinished restore.
     ///
     /// Also returns whether the identity file had to be rewritten.
+    ///
+    /// # Errors
+    /// As [`Directory::open`], and for an unfinished restore.
     pub fn open_repairing(path: &Path, identity: &Identity) -> Result<(Self, bool), DiskError> {
         check_no_unfinished_restore(path)?;
         let mut was_damaged = false;

@@ -52,6 +52,9 @@ impl TableEpoch {
     }
 
     /// Returns the epoch's table of machines.
+    ///
+    /// # Panics
+    /// Never: this type is only made from an epoch with a table.
     #[must_use]
     pub fn table(&self) -> &Table {
         self.0.machines.as_ref().expect("it was made with a table")
@@ -84,6 +87,9 @@ pub fn load(file: &Path) -> Option<LocalMemberTable> {
 
 /// Fails if a newer binary wrote `file`. A machine must not start then: it would treat the table
 /// as lost, and replace it.
+///
+/// # Errors
+/// When the format of the file is too new.
 pub fn check_not_newer(file: &Path) -> Result<(), DiskError> {
     match read_intact(file) {
         Some(Err(_)) => Err(DiskError::newer(file, NewerFormat(None))),
@@ -100,6 +106,9 @@ fn read_intact(file: &Path) -> Option<serde_json::Result<MemberTableJson>> {
 
 /// Durably writes `member_table` to `file`, unless the file already contains it. If `member_table`
 /// is `None`, deletes the file.
+///
+/// # Errors
+/// When the file system fails.
 pub fn store(file: &Path, member_table: Option<&LocalMemberTable>) -> Result<(), DiskError> {
     let parts =
         |member_table: &LocalMemberTable| (member_table.epoch().id(), member_table.notes().clone());

@@ -34,6 +34,9 @@ const OUTVOTED_FOLDER_PREFIX: &str = "outvoted";
 
 impl Directory {
     /// Returns whether any files are in quarantine because of damage.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn has_damaged(&self) -> Result<bool, DiskError> {
         Ok(!damaged_folders(self.path())?.is_empty())
     }
@@ -41,6 +44,9 @@ impl Directory {
     /// Deletes a learner's checkpoint, its snapshots, and the `start` file that records where its
     /// log begins. The next opening of the log then restores a newer state from the quarantine
     /// folder. Keeps the log's segments, and the files with the values from deleted slots.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn drop_state(&self) -> Result<(), DiskError> {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
         for file in [FileId::Start, FileId::Checkpoint].into_iter().chain(snapshots) {
@@ -53,6 +59,9 @@ impl Directory {
     /// Moves all of a learner's data into a new `outvoted-N` folder, after a majority of the
     /// learners has contradicted its state. This leaves the learner empty, and lets the operator
     /// inspect the data. Returns the path of that folder.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn quarantine_outvoted_state(&self) -> Result<PathBuf, DiskError> {
         let dir = self.path();
         let to = unused_numbered_folder(self.path(), OUTVOTED_FOLDER_PREFIX);

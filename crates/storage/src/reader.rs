@@ -117,6 +117,9 @@ impl Reader {
     }
 
     /// Reads `length` raw bytes at `offset` of a segment or value file, or fewer at its end.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn bytes(
         &self,
         generation: Generation,

@@ -30,11 +30,17 @@ pub type RestoreInputs = BTreeMap<String, String>;
 
 /// Records that a restore into `data_dir` begins. It counts as failed until [`clear_failure`] is
 /// called, so the note also covers a restore that is killed.
+///
+/// # Errors
+/// When the file system fails.
 pub fn record_attempt(data_dir: &Path) -> Result<(), DiskError> {
     replace_file(&data_dir.join(UNFINISHED_FILE), FAILURE_TEXT.as_bytes())
 }
 
 /// Deletes the notes about unfinished and failed restores in `data_dir`.
+///
+/// # Errors
+/// When the file system fails.
 pub fn clear_failure(data_dir: &Path) -> Result<(), DiskError> {
     remove(&data_dir.join(UNFINISHED_FILE))?;
     remove(&data_dir.join(FAILED_FILE))
@@ -55,6 +61,9 @@ pub fn failure_at_start(data_dir: &Path, has_data: bool) -> Option<PathBuf> {
 }
 
 /// Stores the `inputs` with which the learner's directory `node_dir` was restored.
+///
+/// # Errors
+/// When the file system fails.
 pub fn store_inputs(node_dir: &Path, inputs: &RestoreInputs) -> Result<(), DiskError> {
     replace_file(&node_dir.join(INPUTS_FILE), serde_json::json!(inputs).to_string().as_bytes())
 }

@@ -48,6 +48,9 @@ impl SecondClusterMarkers {
 
     /// Stores `check`. New markers are durable. A deleted marker may come back after a power loss,
     /// which only makes the machine more careful.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn store(&self, check: SecondClusterCheck) -> Result<(), DiskError> {
         set_marker(&self.refusal, REFUSAL_TEXT, check == SecondClusterCheck::Failed)?;
         set_marker(&self.listening, LISTENING_TEXT, check != SecondClusterCheck::Passed)

@@ -162,6 +162,9 @@ impl Snapshot {
 
     /// Returns the hash of the state in this snapshot. Reads the whole file, but does not keep the
     /// keys in memory.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is damaged.
     pub fn hash(&self) -> Result<u128, DiskError> {
         Ok(self.load_without_keys()?.into_log().hash())
     }

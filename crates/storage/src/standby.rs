@@ -28,6 +28,9 @@ const NAME_PREFIX: &str = "standby-";
 impl Directory {
     /// Returns the standby: the replacement identity under which an acceptor with a damaged journal
     /// asks to vote again. Returns `None` if there is none, or its identity file is damaged.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
         let Some(own_epoch) = standby_folder_epoch(self.path())? else { return Ok(None) };
         match stored_identity(&standby_folder(self.path(), own_epoch)) {
@@ -38,6 +41,9 @@ impl Directory {
 
     /// Opens the folder of the acceptor's standby (replacement) identity as a node directory,
     /// creating it if necessary.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn open_standby(&self) -> Result<Self, DiskError> {
         let path = standby_folder(self.path(), standby_folder_epoch(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
@@ -45,6 +51,9 @@ impl Directory {
 
     /// Deletes the empty journal of the standby (replacement) identity to free its space, but keeps
     /// that identity. The journal must not be open.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
         remove_folder(&standby_folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
@@ -52,6 +61,9 @@ impl Directory {
     /// Durably records that `epoch` still lists the acceptor under its original storage id, and not
     /// under its replacement id `standby`. This renames the folder of `standby`, so the journal in
     /// that folder must not be open.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn record_own_epoch(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename_durably(
             &standby_folder(self.path(), standby.own_epoch),
@@ -64,6 +76,9 @@ impl Directory {
     ///
     /// The caller must first close both the damaged journal and the empty journal in the folder of
     /// `standby`. Can be called again after an error.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn adopt(&mut self, standby: Standby) -> Result<(), DiskError> {
         let dir = self.path();
         let mut storage = self.lock_storage_id();

@@ -33,6 +33,9 @@ impl Directory {
     ///
     /// A learner deletes old slots only after it has replaced that file. Without the reservation, a
     /// learner whose disk has no free block could never free any space.
+    ///
+    /// # Errors
+    /// When the file system fails.
     pub fn reserve_next_start(&self, current: &LogStart) -> Result<(), DiskError> {
         reserve_replacement(self.path(), START_FILE, current.to_bytes().len() + START_GROWTH_BYTES)
     }

@@ -91,7 +91,7 @@ fn propose(cluster: &Cluster, acceptor: &str, number: u64, slot: u64) -> Value {
     let post = |path, body: Value| {
         let response =
             cluster.node_caller(acceptor).call(Method::POST, path, &[], &body.to_string());
-        response.map(|response| response.json).unwrap_or_default()
+        response.map_or_default(|response| response.json)
     };
     post("/prepare", json!({ "proposer_id": 1, "proposal_number": number }));
     post(

@@ -162,6 +162,9 @@ impl<R: Read + Seek> Saved<R> {
 
     /// Iterates over the last version of each key before the compacted revision, and then over all
     /// later changes. The flag of each item says whether it is the current version of its key.
+    ///
+    /// # Errors
+    /// When the database is damaged.
     pub fn history(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
@@ -169,6 +172,9 @@ impl<R: Read + Seek> Saved<R> {
     }
 
     /// Reads the users and roles.
+    ///
+    /// # Errors
+    /// When the database is damaged.
     pub fn users(&mut self) -> Result<Table, SavedError> {
         StoredUsers::read(&mut self.database).map(StoredUsers::into_table)
     }

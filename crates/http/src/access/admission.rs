@@ -106,6 +106,9 @@ impl Admission {
 
     /// Checks that the caller may use a transaction's `extras`: the values that it appends to the
     /// list of values, and its condition on that list's last index.
+    ///
+    /// # Errors
+    /// 403 if the caller lacks a permission.
     pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
         for name in extras.names().flatten() {
             let checked = self.scope.check_write(&KeyRange::One(name));

@@ -110,6 +110,9 @@ impl Guard {
 
     /// Authorizes a running call again with this guard, from the credentials in its earlier
     /// `admission`.
+    ///
+    /// # Errors
+    /// When this guard refuses the caller.
     pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
         let credentials = admission.credentials.clone().with_cached_login(self.users.as_ref());
         let identity = self.identify_caller(&credentials, admission.needs)?;

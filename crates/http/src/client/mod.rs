@@ -220,6 +220,9 @@ impl HttpClient {
     }
 
     /// Like [`HttpClient::call`], but the error also says whether a certificate was refused.
+    ///
+    /// # Errors
+    /// As [`HttpClient::call`].
     pub async fn exchange(
         &self,
         to: &Address,
@@ -305,6 +308,9 @@ impl HttpClient {
 
     /// Sends `request` to exactly the address `to`, without redirecting it to a port that several
     /// nodes share. Returns the response as soon as its head arrives. There is no timeout.
+    ///
+    /// # Errors
+    /// When the connection or the request fails.
     pub async fn open(
         &self,
         to: &Address,

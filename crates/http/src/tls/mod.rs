@@ -183,12 +183,18 @@ impl Certificates {
 
     /// Like [`Certificates::read`], but allows only these cipher `suites` for TLS 1.2, unless the
     /// list is empty.
+    ///
+    /// # Errors
+    /// As [`Certificates::read`], and for an unknown suite.
     pub fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::build(pem, suites, false)
     }
 
     /// Like `read_with`, for the separate port on which a node serves only external callers. That
     /// port requests client certificates only if `pem` has CAs for callers.
+    ///
+    /// # Errors
+    /// As [`Certificates::read_with`].
     pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::build(pem, suites, true)
     }
@@ -348,6 +354,9 @@ impl Certificates {
 
     /// Returns the request extension for a caller that presented the certificate in the PEM `text`.
     /// This is for tests: it does not verify the certificate.
+    ///
+    /// # Errors
+    /// When `text` has no certificate.
     pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
         let presented = Certificate::read(&decode_certificates("", text)?)?;
         Ok(Secured { certificate: Some(self.mark_issuing_ca(presented)) })

@@ -97,6 +97,9 @@ impl KvClient {
     ///
     /// A refused transaction is sent again if that can help: with higher size limits, without the
     /// optional parts of `wanted`, or with the caller's refreshed permissions.
+    ///
+    /// # Errors
+    /// As [`change`](Self::change).
     pub async fn change_with(
         &self,
         caller: &Admission,

@@ -83,6 +83,9 @@ impl KvClient {
 
     /// Waits until this node's copy of the user table is up to date. See
     /// [`confirm_users`](super::confirm_users).
+    ///
+    /// # Errors
+    /// When no learner confirms the users in time.
     pub async fn confirm_users(&self) -> Result<(), CallError> {
         let options = (None, self.shared.client_timeout());
         confirm_users_patiently(&self.shared, options, self.waits_for_leader).await
@@ -129,6 +132,9 @@ impl KvClient {
     }
 
     /// Like [`look_up`](Self::look_up), but checks the permissions of `caller`.
+    ///
+    /// # Errors
+    /// As [`look_up`](Self::look_up), and when `caller` lacks a permission.
     pub async fn look_up_for(
         &self,
         caller: &Admission,

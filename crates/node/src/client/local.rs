@@ -160,6 +160,9 @@ impl LocalLearner {
     }
 
     /// Returns which values the learner has.
+    ///
+    /// # Errors
+    /// When the learner does not serve.
     pub fn list_state(&self) -> Result<ListState, CallError> {
         self.serving()?.list_state(&self.shared).ok_or(CallError::NotCaughtUp)
     }
@@ -171,6 +174,9 @@ impl LocalLearner {
     }
 
     /// Returns the value at `index`, which must be delivered, with an empty text.
+    ///
+    /// # Errors
+    /// When the value is deleted or cannot be read in time.
     pub async fn details_at(&self, index: Index, timeout: Duration) -> Result<ValueAt, CallError> {
         let stored = self.with_timeout(timeout, self.serving()?.stored_value_at(index)).await?;
         Ok(ValueAt { value: Bytes::new(), ..stored.map_err(error_for_missing_values)? })
@@ -178,12 +184,18 @@ impl LocalLearner {
 
     /// Returns an index from `from` on, such that all events between the two are older than
     /// `since_ms`.
+    ///
+    /// # Errors
+    /// When the values cannot be read.
     pub async fn skip_older(&self, from: Index, since_ms: u64) -> Result<Index, CallError> {
         self.serving()?.skip_older(from, since_ms).await.ok_or(CallError::Stopping)
     }
 
     /// Returns the newest selected events in `range`, whose values must be delivered. The result
     /// may be empty, but it passes at least one value.
+    ///
+    /// # Errors
+    /// When the values cannot be read.
     pub async fn earlier_events(
         &self,
         selection: &Selection,
@@ -204,6 +216,9 @@ impl LocalLearner {
 
     /// Like [`newest`](Self::newest), but the values are in their stored form, which includes their
     /// names.
+    ///
+    /// # Errors
+    /// When the values cannot be read, or the node stops.
     pub async fn newest_with_names(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
         let search = self.handle.newest_with_names(wanted);
         let values = self.with_timeout(self.shared.client_timeout(), search).await?;

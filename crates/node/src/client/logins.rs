@@ -12,6 +12,9 @@ use super::{CallError, KvClient};
 impl KvClient {
     /// Writes a new login with `token` into the replicated log. `generation` identifies the user
     /// together with its current password.
+    ///
+    /// # Errors
+    /// When the write fails, or the user has changed.
     pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
         let login = Login::new(token, generation, self.login_lifetime().end_after(now_ms));

@@ -212,6 +212,9 @@ impl KvClient {
     }
 
     /// Like [`range`](Self::range), but checks the permissions of `caller`.
+    ///
+    /// # Errors
+    /// When `caller` lacks a permission, or no learner serves the range in time.
     pub async fn range_for(
         &self,
         caller: &Admission,

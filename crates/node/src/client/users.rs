@@ -62,6 +62,9 @@ pub async fn confirm_users(
 
 /// Like [`confirm_users`], but can wait out a short outage. If `waits_for_leader` is set and this
 /// node has only just lost contact with the leader, the call retries once when contact returns.
+///
+/// # Errors
+/// As [`confirm_users`].
 pub async fn confirm_users_patiently(
     shared: &Shared,
     (login, time_limit): (Option<TokenHash>, Duration),

@@ -449,7 +449,7 @@ impl Task {
                 let bytes = memory_bytes_of(&append.values);
                 match self.submit(now, append.to_operation(), bytes, append.timeout) {
                     Ok(id) => {
-                        self.open_append(now, id, append, self.gateway.refuses_writes(), reply)
+                        self.open_append(now, id, append, self.gateway.refuses_writes(), reply);
                     }
                     Err(full) => super::send_reply(reply, Err(full)),
                 }

@@ -341,10 +341,7 @@ impl LogThread {
             ReopenReason::FailedTransfer | ReopenReason::Readable => {}
             ReopenReason::Outdated => directory.drop_state()?,
             ReopenReason::WrongMemory => {
-                disk::report_damage(
-                    shared,
-                    format!("{}; loading them again", WrongMemory::default()),
-                );
+                disk::report_damage(shared, format!("{WrongMemory}; loading them again"));
             }
             ReopenReason::Outvoted => {
                 let folder = disk::retry_while_disk_full(|| directory.quarantine_outvoted_state())?;

@@ -12,9 +12,7 @@ use super::upgrades::after;
 pub(super) fn a_backup_is_passed_on_only_with_a_stored_epoch() {
     for awaits_epoch in [true, false] {
         let (mut learner, mut out) = (after([Operation::Open]), Vec::new());
-        let mut condition = Condition::default();
-        condition.awaits_epoch = awaits_epoch;
-        learner.on_condition(condition);
+        learner.on_condition(Condition { awaits_epoch, ..Condition::default() });
         learner.step(NOW, Input::Durable(Slot::FIRST), &mut out);
         let (from, epoch) = (ground::gateway(), Some(ground::epoch().id()));
         let message = ToLearner::FetchEntries {

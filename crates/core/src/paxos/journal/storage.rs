@@ -116,6 +116,9 @@ pub trait Storage: fmt::Debug {
     ) -> Result<(), StorageError>;
 
     /// Writes `parts` one after the other, as one [`Storage::write`].
+    ///
+    /// # Errors
+    /// As [`Storage::write`].
     fn write_parts(
         &mut self,
         generation: Generation,

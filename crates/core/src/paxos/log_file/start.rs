@@ -78,6 +78,9 @@ impl LogStart {
     }
 
     /// Encodes the start for [`Files::write_start`](super::Files::write_start).
+    ///
+    /// # Panics
+    /// If the list of files takes 4 GiB.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = LogStartBytes {

@@ -233,6 +233,9 @@ impl Links {
 
     /// Like [`Links::send`], but the frame is split into its own head and a payload buffer that
     /// other frames may share. This avoids copying the payload.
+    ///
+    /// # Errors
+    /// As [`Links::send`].
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.check_frame_size(&frame)?;
         self.transport_to(node)?.push(node, frame, self.config.queue_frames_max)

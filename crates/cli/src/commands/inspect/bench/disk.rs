@@ -107,7 +107,7 @@ fn parse_sync_totals(metrics: &str) -> Option<SyncTotals> {
 
 #[cfg(test)]
 mod tests {
-    use paxosd_node::metrics::Metrics;
+    use paxosd_node::metrics::{Metrics, TextFormat};
 
     use super::*;
 
@@ -119,7 +119,7 @@ mod tests {
         let metrics = Metrics::new(acceptor);
         metrics.journal_turn(Duration::from_micros(300), 1);
         metrics.journal_turn(Duration::from_micros(100), 1);
-        let turns = parse_sync_totals(&metrics.text()).unwrap();
+        let turns = parse_sync_totals(&metrics.text(TextFormat::OpenMetrics, None)).unwrap();
         assert!((turns.seconds - 0.0004).abs() < 1e-9, "{turns:?}");
         assert!((turns.count - 2.0).abs() < 1e-9, "{turns:?}");
         assert_eq!(parse_sync_totals("paxosd_fsync_duration_seconds_sum"), None);

@@ -641,6 +641,7 @@ impl From<&message::ReadPage> for ReadReply {
 
 /// A learner reports the outcomes of delivered commands to their gateway.
 #[derive(Clone, PartialEq, Message)]
+#[expect(clippy::struct_field_names, reason = "the message is named after its content")]
 pub(super) struct Notices {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
