@@ -20,16 +20,9 @@ pub struct Member {
 }
 
 impl Member {
-    /// Builds the header of a response that reflects all changes through `revision`. Its
-    /// `raft_term` is 1.
+    /// Builds the header of a response that reflects all changes through `revision`.
     #[must_use]
-    pub fn header(self, revision: Revision) -> Option<ResponseHeader> {
-        self.header_in(1, revision)
-    }
-
-    /// Like [`Member::header`], but with the given `raft_term`.
-    #[must_use]
-    pub fn header_in(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
+    pub fn header(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
         let Self { cluster_id, member_id } = self;
         let revision = to_i64(revision.get());
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term })

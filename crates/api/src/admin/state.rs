@@ -182,7 +182,7 @@ impl AdminService {
 
     async fn client_state(&self) -> Option<RawJsonFields> {
         let status = self.roles.gateway_status().await?;
-        let responses = gateway::responses_with_names(&self.shared);
+        let responses = gateway::responses(&self.shared);
         let older = responses.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
         let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
         let directory = self.shared.peers.directory();

@@ -417,7 +417,7 @@ impl EtcdCall {
     /// Returns the etcd response header for a result that is known to be up to date. The header
     /// reports the newest Raft term that this node knows.
     fn response_header(&self, revision: Revision) -> Option<ResponseHeader> {
-        self.header_ids().header_in(self.service.shared.terms.borrow().newest(), revision)
+        self.header_ids().header(self.service.shared.terms.borrow().newest(), revision)
     }
 
     /// Returns the header for the result of a read at `revision`. If the read may be stale
@@ -426,7 +426,7 @@ impl EtcdCall {
         if !may_lag {
             return self.response_header(revision);
         }
-        self.header_ids().header_in(self.service.shared.terms.borrow().at(revision), revision)
+        self.header_ids().header(self.service.shared.terms.borrow().at(revision), revision)
     }
 
     /// Returns the cluster id and member id for response headers.
@@ -453,7 +453,7 @@ impl EtcdCall {
     /// Reads from a learner with the caller's permissions.
     async fn look_up(&self, lookup: Lookup, is_linearizable: bool) -> Result<LookupResult, Error> {
         let kv = &self.service.kv;
-        Ok(kv.look_up_for(&self.caller, &lookup, is_linearizable, self.timeout()).await?)
+        Ok(kv.look_up(&self.caller, &lookup, is_linearizable, self.timeout()).await?)
     }
 
     /// Returns the store's revision by a stale read, so it may lag slightly.

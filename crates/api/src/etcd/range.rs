@@ -135,7 +135,7 @@ impl EtcdCall {
         }
         let range = Range::try_from(request)?;
         let read =
-            self.service.kv.range_for(&self.caller, range, is_linearizable, self.timeout()).await;
+            self.service.kv.range(&self.caller, range, is_linearizable, self.timeout()).await;
         if is_linearizable && matches!(read, Err(CallError::Denied { .. })) {
             Box::pin(self.service.check_quorum()).await?;
         }

@@ -180,7 +180,7 @@ impl KvService {
     ) -> Result<LookupContent, Problem> {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
-        Ok(self.kv.look_up_for(caller, lookup, is_linearizable(query)?, timeout).await?.content)
+        Ok(self.kv.look_up(caller, lookup, is_linearizable(query)?, timeout).await?.content)
     }
 }
 

@@ -89,7 +89,7 @@ impl KvService {
         timeout: Duration,
     ) -> HttpResult {
         let lookup = Lookup::Range(single_key_range(key.clone(), query)?);
-        let found = self.kv.look_up_for(caller, &lookup, is_linearizable(query)?, timeout).await?;
+        let found = self.kv.look_up(caller, &lookup, is_linearizable(query)?, timeout).await?;
         let LookupContent::Range(found) = found.content else {
             return Err(CallError::UnreadableAnswer.into());
         };

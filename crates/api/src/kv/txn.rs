@@ -46,7 +46,7 @@ impl KvService {
         let uses_list = extras.uses_list();
         if txn.is_read_only() && !uses_list {
             let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
-            let found = self.kv.look_up_for(caller, &Lookup::Txn(txn), true, timeout).await?;
+            let found = self.kv.look_up(caller, &Lookup::Txn(txn), true, timeout).await?;
             let LookupContent::Txn(TxnResult { succeeded, answers }) = found.content else {
                 return Err(result_lost_error(found.revision));
             };

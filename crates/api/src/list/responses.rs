@@ -62,7 +62,7 @@ impl<'a> ResponseBody<'a> {
 impl ListService {
     pub(crate) fn get_responses(&self, query: Query<'_>) -> HttpResult {
         let filter = parse_filter(query)?.unwrap_or_else(|| self.learners.default_filter());
-        let all = self.list.responses_with_names();
+        let all = self.list.responses();
         let shown = all.iter().filter(|response| !filter.omits(&response.value));
         let responses: Vec<_> = shown.map(ResponseBody::of).collect();
         let omitted = Some(all.len() - responses.len()).filter(|count| *count > 0);

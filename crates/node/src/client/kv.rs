@@ -121,21 +121,9 @@ impl KvClient {
     /// the node has lost contact with the leader.
     ///
     /// # Errors
-    /// When the store refuses the lookup, or no learner responds within `timeout`.
+    /// When `caller` lacks a permission, the store refuses the lookup, or no learner responds within
+    /// `timeout`.
     pub async fn look_up(
-        &self,
-        lookup: &Lookup,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<LookupResult, CallError> {
-        self.look_up_for(&Admission::of_node(), lookup, is_linearizable, timeout).await
-    }
-
-    /// Like [`look_up`](Self::look_up), but checks the permissions of `caller`.
-    ///
-    /// # Errors
-    /// As [`look_up`](Self::look_up), and when `caller` lacks a permission.
-    pub async fn look_up_for(
         &self,
         caller: &Admission,
         lookup: &Lookup,

@@ -225,19 +225,10 @@ impl ListClient {
         })
     }
 
-    /// The newest values that were written through this node.
-    ///
-    /// # Errors
-    /// When the node stops.
-    pub async fn responses(&self) -> Result<Vec<Response>, CallError> {
-        self.gateway.ask(Call::Responses).await.ok_or(CallError::Stopping)
-    }
-
-    /// Like [`responses`](Self::responses), but the values are in their stored form, which includes
-    /// their names.
+    /// Returns the newest values that were written through this node, in their stored form.
     #[must_use]
-    pub fn responses_with_names(&self) -> Vec<Response> {
-        crate::gateway::responses_with_names(&self.shared)
+    pub fn responses(&self) -> Vec<Response> {
+        crate::gateway::responses(&self.shared)
     }
 
     /// Starts a task that fetches from the learners the values that were written through this node

@@ -201,21 +201,9 @@ impl KvClient {
     /// Reads a range of any size, with the same consistency as [`KvClient::look_up`].
     ///
     /// # Errors
-    /// When the store refuses the range, or no learner begins its response within `timeout`.
+    /// When `caller` lacks a permission, the store refuses the range, or no learner begins its
+    /// response within `timeout`.
     pub async fn range(
-        &self,
-        range: Range,
-        is_linearizable: bool,
-        timeout: Duration,
-    ) -> Result<RangeRead, CallError> {
-        self.range_for(&Admission::of_node(), range, is_linearizable, timeout).await
-    }
-
-    /// Like [`range`](Self::range), but checks the permissions of `caller`.
-    ///
-    /// # Errors
-    /// When `caller` lacks a permission, or no learner serves the range in time.
-    pub async fn range_for(
         &self,
         caller: &Admission,
         range: Range,

@@ -78,8 +78,6 @@ pub enum Call {
         /// Receives the final outcome of `target`.
         done: oneshot::Sender<WriteResult>,
     },
-    /// Requests the newest delivered values that were written through this gateway.
-    Responses(oneshot::Sender<Vec<Response>>),
     /// Adds values that were written through this gateway before it restarted, oldest first.
     Restore(Vec<Response>),
     /// Requests the task's status.
@@ -178,7 +176,7 @@ pub struct Response {
 /// Returns the newest delivered values that were written through this node, oldest first. They are
 /// in their stored form, which includes their names.
 #[must_use]
-pub fn responses_with_names(shared: &Shared) -> Vec<Response> {
+pub fn responses(shared: &Shared) -> Vec<Response> {
     shared.responses.lock().all()
 }
 
@@ -499,9 +497,6 @@ impl Task {
                 let known = settled.or(pending);
                 let is_never_sent = known.is_none() && is_ahead;
                 super::send_reply(reply, if is_never_sent { Err(NeverSent) } else { Ok(known) });
-            }
-            Call::Responses(reply) => {
-                super::send_reply(reply, self.shared.responses.lock().all_without_names());
             }
             Call::Restore(older) => {
                 let kept = self.config.client.responses_kept;

@@ -57,13 +57,6 @@ impl Responses {
         self.kept.iter().cloned().collect()
     }
 
-    /// Like [`Responses::all`], but each value is only its JSON.
-    pub(super) fn all_without_names(&self) -> Vec<Response> {
-        let without_name =
-            |kept: &Response| Response { value: Named::json_of(kept.value.clone()), ..*kept };
-        self.kept.iter().map(without_name).collect()
-    }
-
     /// Adds a response, and drops the oldest ones beyond `count_max` or the limit on bytes.
     pub(super) fn push(&mut self, response: Response, count_max: usize) {
         self.bytes += response.value.len();

@@ -94,15 +94,9 @@ pub enum Missing {
 
 impl Plan {
     /// Returns all values of this read, if they are all in memory and small enough for a short
-    /// response in the format of `text`.
+    /// response in the format of `text`. They are in their stored form.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
-        self.short_with_names(text).map(without_names)
-    }
-
-    /// Like [`Plan::short`], but the values are in their stored form, which includes their names.
-    #[must_use]
-    pub fn short_with_names(&self, text: &Text) -> Option<Vec<ValueAt>> {
         let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
             return None;
         };
@@ -150,7 +144,7 @@ impl LearnerHandle {
         let share = caller.wait_for_previous_piece().await;
         let plan = self.ask(find).await?;
         let mut piece = Vec::new();
-        let share = if let Some(values) = plan.short_with_names(text) {
+        let share = if let Some(values) = plan.short(text) {
             text.write(&values, &mut piece, usize::MAX);
             share
         } else {

@@ -214,7 +214,7 @@ impl Text {
     /// is omitted.
     #[must_use]
     pub fn at_once(&self, plan: &Plan) -> Option<Bytes> {
-        let values = plan.short_with_names(self)?;
+        let values = plan.short(self)?;
         let omits_any = values.iter().any(|value| self.shown.omits(&value.value));
         (!omits_any).then(|| self.clone().whole(&values))
     }
