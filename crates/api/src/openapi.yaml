@@ -722,6 +722,13 @@ paths:
           in: header
           description: A retry with the same key and value is written only once.
           schema: {type: string, minLength: 1, maxLength: 255}
+        - &file-lines
+          name: Paxos-Lines
+          in: header
+          description: >-
+            The values are these lines of a file, and the `Idempotency-Key` is `FILE/FIRST`. Lines
+            that the file is already past get 409.
+          schema: {type: string, pattern: "^[1-9][0-9]*-[1-9][0-9]*$"}
         - &wait
           name: wait
           in: query
@@ -749,6 +756,7 @@ paths:
       tags: [list]
       parameters:
         - *idempotency-key
+        - *file-lines
         - *wait
         - name: forward
           in: query
@@ -1762,6 +1770,7 @@ components:
         leader: {type: [integer, "null"]}
         quorum: {$ref: "#/components/schemas/Quorum"}
         repeated: {$ref: "#/components/schemas/Repeated"}
+        last_line: {type: integer, description: The last appended line of a file that was sent again.}
         first:
           description: What the first write with a reused idempotency key has done.
           type: object

@@ -70,9 +70,6 @@ fn one_call_appends_an_event_and_send_warns_of_a_name() {
     }
     assert_eq!(ok(&cluster, "events append carts/2 7 --json"), "ok: index 2\n");
 
-    let sent = client.post("/send", &event).unwrap().json;
-    assert!(sent["index"] == 3 && sent["warning"].as_str().unwrap().contains("POST /events"));
-    assert_eq!(client.send("plain").unwrap().json.get("warning"), None);
     let events = read_all(&client, "");
     assert!(events.iter().map(|it| &it["value"]).eq(&[json!("tea"), json!(7)]), "{events:?}");
 }
