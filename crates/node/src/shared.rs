@@ -401,6 +401,8 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use paxosd_config::Env;
     use paxosd_core::types::{Incarnation, ProposerId};
 

@@ -106,7 +106,7 @@ fn no_read_returns_the_event_of_a_guest_during_an_upgrade() {
             config.cluster.format_max = 11;
         });
         set_callers(&cluster, &[GUEST]);
-        cluster.programs.insert(old.to_owned(), released::program("0ac8c190"));
+        cluster.programs.insert(old.to_owned(), released::program(released::LAST));
         cluster.start_all();
         cluster.wait_for_format();
         cluster.client(1).send("plain").unwrap();
