@@ -77,7 +77,7 @@ pub struct Events {
     /// The time from which on events are left out, in the same format.
     until: Option<String>,
     /// How many more events the reader may return.
-    events_left: usize,
+    remaining_count: usize,
     /// The maximum number of events in a page.
     page_events_max: usize,
     /// Whether the reader moves from newer events to older ones.
@@ -114,7 +114,7 @@ impl Events {
             last_count: None,
             since: None,
             until: None,
-            events_left: usize::MAX,
+            remaining_count: usize::MAX,
             page_events_max: PAGE_EVENTS_DEFAULT,
             is_reverse: false,
             must_be_complete: None,
@@ -159,7 +159,7 @@ impl Events {
 
     /// Reads at most `events_max` events in total.
     pub fn limit(self, events_max: usize) -> Self {
-        Self { events_left: events_max, ..self }
+        Self { remaining_count: events_max, ..self }
     }
 
     /// Reads from the newest event, or from the reader's position, towards the oldest event. The
@@ -203,7 +203,9 @@ impl Events {
     /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost values that the
     /// reader had already passed.
     pub async fn next_page(&mut self) -> Result<Option<Response<EventsPage>>> {
-        if self.events_left == 0 || self.has_ended && (self.is_reverse || !self.follows_list_end) {
+        if self.remaining_count == 0
+            || self.has_ended && (self.is_reverse || !self.follows_list_end)
+        {
             return Ok(None);
         }
         // If the caller cancelled the previous `next_page` future, ask the node to respond at once
@@ -228,7 +230,7 @@ impl Events {
         self.may_long_poll = true;
         let last_index = *self.last_index_at_start.get_or_insert(page.delivered_index);
         self.has_ended = !page.has_more() || !self.is_reverse && page.next_index > last_index;
-        self.events_left = self.events_left.saturating_sub(page.events.len());
+        self.remaining_count = self.remaining_count.saturating_sub(page.events.len());
         Ok(Some(page))
     }
 
@@ -236,7 +238,7 @@ impl Events {
         let from = self.start_index;
         // Name the default too, because that of a node before 0.6.0 is a partial result.
         let is_replay = self.last_count.is_none() && !self.is_reverse;
-        let limit = self.events_left.min(self.page_events_max);
+        let limit = self.remaining_count.min(self.page_events_max);
         let cursor = self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes()));
         self.page_request
             .clone()

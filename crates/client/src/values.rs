@@ -51,7 +51,7 @@ impl Client {
         Values {
             client: self.clone(),
             next_index: from.max(1),
-            values_left: u64::MAX,
+            remaining_count: u64::MAX,
             follows_list_end: false,
             filter: None,
             next_page_length: FIRST_PAGE_VALUES,
@@ -102,7 +102,7 @@ pub struct Values {
     /// The index of the next value to read.
     next_index: u64,
     /// How many more values the reader may return.
-    values_left: u64,
+    remaining_count: u64,
     /// Whether the reader waits for new values at the end of the list, instead of ending.
     follows_list_end: bool,
     /// The value of the option `filter`, or `None` for the nodes' default.
@@ -124,7 +124,7 @@ pub struct Values {
 impl Values {
     /// Reads at most `values_max` values in total. Omitted values do not count.
     pub fn limit(self, values_max: u64) -> Self {
-        Self { values_left: values_max, ..self }
+        Self { remaining_count: values_max, ..self }
     }
 
     /// Makes the reader wait for new values instead of ending at the newest one. It also keeps
@@ -192,10 +192,10 @@ impl Values {
         }
         self.last_index_at_start.get_or_insert(page.delivered_index);
         let is_empty = page.next_index() == page.first_index;
-        self.values_left = if is_empty && !self.follows_list_end {
+        self.remaining_count = if is_empty && !self.follows_list_end {
             0
         } else {
-            self.values_left.saturating_sub(page.value_count())
+            self.remaining_count.saturating_sub(page.value_count())
         };
         self.adapt_page_size(page.value_count(), page.json().len());
         self.next_index = page.next_index();
@@ -317,7 +317,8 @@ impl Values {
         loop {
             let last =
                 self.last_index_at_start.filter(|_| !self.follows_list_end).unwrap_or(u64::MAX);
-            let left = last.saturating_add(1).saturating_sub(self.next_index).min(self.values_left);
+            let left =
+                last.saturating_add(1).saturating_sub(self.next_index).min(self.remaining_count);
             if left == 0 {
                 return Ok(None);
             }

@@ -144,7 +144,7 @@ fn describe_edit(edit: &Edit) -> Option<String> {
             format!("let {} {}", role(name), describe_permission(permission))
         }
         Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
-        Edit::LogIn { .. } | Edit::ForgetLogins => return None,
+        Edit::LogIn { .. } | Edit::Prolong { .. } | Edit::ForgetLogins => return None,
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use paxosd_core::kv::{Extras, Named, RequestResult};
+use paxosd_core::kv::{Extras, RequestResult};
 use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Index;
