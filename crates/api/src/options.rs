@@ -190,12 +190,18 @@ fn check_write_headers(endpoint: Endpoint, headers: &HeaderMap) -> Result<(), Pr
     let once = "send it once";
     let elsewhere = "only PUT and DELETE of one key take it; POST /txn has conditions in its body";
     let condition = if is_single_key { (1, once) } else { (0, elsewhere) };
+    // The other writes obey the key, or have no further effect when they are repeated.
+    let idempotency_key = if endpoint == Endpoint::GrantLease {
+        (0, "a retry grants another lease, and the unused one expires")
+    } else {
+        (1, once)
+    };
     for (name, (count_max, hint)) in [
         (IF_MATCH, condition),
         (IF_NONE_MATCH, condition),
         (IF_UNMODIFIED_SINCE, (0, "keys have revisions, not times; send If-Match: \"REVISION\"")),
         (CONTENT_RANGE, (0, "send the whole value")),
-        (IDEMPOTENCY_KEY_HEADER, (1, once)),
+        (IDEMPOTENCY_KEY_HEADER, idempotency_key),
     ] {
         if headers.get_all(&name).iter().nth(count_max).is_some() {
             return Err(Problem::bad_request("Unsupported option")
@@ -251,6 +257,7 @@ mod tests {
             ("GET /watch/keys?caught_up", "progress_ms"),
             ("GET /events?direction=backwards", "reverse"),
             ("POST /leases/7?ttl=60", "keeps its ttl"),
+            ("POST /leases idempotency-key", "another lease"),
             ("POST /send?request_id=7", "Idempotency-Key"),
             ("POST /send?wait=false&wait=true", "a call for each"),
             ("POST /send idempotency-key idempotency-key", "once"),

@@ -225,6 +225,10 @@ impl Events {
             sleep(RETRY_PAUSE).await;
         };
         self.outage.record_success(&self.client);
+        if self.until.is_some() && page.is_from_older_node() {
+            let why = "the node runs paxosd 0.5.0, which ignores `until`";
+            return Err(Error::new(ErrorKind::Unavailable, why));
+        }
         self.start_index = None;
         self.cursor = Some(page.cursor.clone());
         self.may_long_poll = true;
@@ -239,6 +243,8 @@ impl Events {
         // Name the default too, because that of a node before 0.6.0 is a partial result.
         let is_replay = self.last_count.is_none() && !self.is_reverse;
         let limit = self.remaining_count.min(self.page_events_max);
+        // Without a limit, a page with `last` has that many events.
+        let names_limit = limit < PAGE_EVENTS_DEFAULT || self.last_count > Some(limit);
         let cursor = self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes()));
         self.page_request
             .clone()
@@ -247,7 +253,7 @@ impl Events {
             .with_query_parameter("last", self.last_count.filter(|_| from.is_none()))
             .with_query_parameter("since", self.since.as_ref())
             .with_query_parameter("until", self.until.as_ref())
-            .with_query_parameter("limit", (limit < PAGE_EVENTS_DEFAULT).then_some(limit))
+            .with_query_parameter("limit", names_limit.then_some(limit))
             .with_query_parameter("reverse", self.is_reverse.then_some(true))
             .with_query_parameter("complete", Some(self.must_be_complete.unwrap_or(is_replay)))
     }

@@ -48,7 +48,8 @@ fn every_described_call_refuses_what_it_would_drop() {
         let (method, template) = name.split_once(' ').unwrap();
         let path = template.replace("{key}", "1").replace("{id}", "1").replace("{index}", "1");
         let send = |query: &str, body: &str| {
-            let headers = ["content-type: application/json", "idempotency-key: 1"];
+            let mut headers = vec!["content-type: application/json"];
+            headers.extend(path.starts_with("/once/").then_some("idempotency-key: 1"));
             raw::call(port, method, &format!("{path}?{query}"), &headers, body.as_bytes())
         };
         if is_listed(&LENIENT_CALLS, &name) {
@@ -153,9 +154,34 @@ fn a_null_or_an_empty_prefix_changes_no_key() {
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && told.contains(reason), "{output:?}");
     }
+    raw::call(port, "PUT", "/keys/a?lease=0", &[], b"70").problem(400, "Bad lease");
+    raw::post(port, "/txn", r#"{"then": [{"put": {"key": "a", "value": "70", "lease": 0}}]}"#)
+        .problem(400, "Bad lease");
     raw::call(port, "PUT", "/keys/a", &["idempotency-key:"], b"70")
         .problem(400, "Bad Idempotency-Key");
     assert_eq!(ok(&cluster, "keys get a"), "100");
+}
+
+#[test]
+fn an_option_without_an_effect_beside_the_others_is_refused() {
+    let cluster = start();
+    for path in [
+        "/events?caught_up=true",
+        "/events?cursors=true",
+        "/events?reverse=true&wait_ms=100",
+        "/events?stream=true&wait_ms=100",
+        "/view-logs?follow=true&limit=1",
+    ] {
+        raw::get(cluster.node("client1").api_port, path).problem(400, "Bad query");
+    }
+}
+
+#[test]
+fn a_limit_holds_beside_a_larger_number_of_last_events() {
+    let cluster = start();
+    let appends = vec![json!({ "append": { "key": "a", "value": 1 } }); 1200];
+    assert_eq!(cluster.client(1).post("/txn", &json!({ "then": appends })).unwrap().status, 200);
+    assert_eq!(ok(&cluster, "events --last 1200 --limit 1100").lines().count(), 1100);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use paxosd_http::body::json as json_response;
-use paxosd_http::{Body, Query, sse};
+use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::ring::Entry;
 use tokio::sync::mpsc;
@@ -27,6 +27,10 @@ impl AdminService {
         let since = query.parse("since")?.map(|since| ring.seen(since));
         let limit = query.parse("limit")?.unwrap_or(DEFAULT_EVENT_LIMIT);
         if query.flag("follow", false)? {
+            if query.get("limit").is_some() {
+                let why = "a stream has no end, so it takes no `limit`";
+                return Err(Problem::bad_request("Bad query").detail(why));
+            }
             let last = sse::last_event_id(request.headers()).map(|last| ring.seen(last));
             let last = last.or(since);
             return Ok(self.follow_events(last));

@@ -14,8 +14,8 @@ use hyper::{Request, StatusCode};
 use paxosd_client::internal::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
 use paxosd_config::Limits;
 use paxosd_core::kv::{
-    Attach, Compare, Delete, DeleteResult, Extras, KeyRange, LeaseId, Lookup, LookupContent, Named,
-    Op, OpResult, Put, Range, RangeResult, Relation, Target, Txn, TxnResult,
+    Compare, Delete, DeleteResult, Extras, KeyRange, Lookup, LookupContent, Named, Op, OpResult,
+    Put, Range, RangeResult, Relation, Target, Txn, TxnResult,
 };
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::{Index, Revision};
@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use super::KvService;
 use super::applied::result_lost_error;
 use super::json::{entry_json, key_page_json};
-use super::writes::DELETE_ALL_KEYS_HINT;
+use super::writes::{DELETE_ALL_KEYS_HINT, attachment_to};
 use crate::list::check_values;
 use crate::request::{read_json_body, timeout_of};
 use crate::response::HttpResult;
@@ -205,7 +205,7 @@ fn key_op_of(action: Action) -> Result<Option<Op>, Problem> {
         Action::Put(PutBody { key, key_base64, value, value_base64, lease }) => {
             let key = required_text_or_base64("key", key, key_base64)?;
             let value = required_text_or_base64("value", value, value_base64)?;
-            let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
+            let lease = attachment_to(lease)?;
             Op::Put(Put { lease, ..Put::new(key, value) })
         }
     }))

@@ -34,9 +34,9 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let key = key_in_path(request.uri());
-        let lease = Query::of(request.uri()).parse("lease")?.and_then(LeaseId::new);
+        let lease = Query::of(request.uri()).parse("lease")?;
+        let lease = attachment_to(lease)?;
         let value = read_raw_body(&self.settings.config(), &mut request).await?;
-        let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
         let applied = self.apply_op_with_header_condition(caller, &request, &key, put).await?;
         Ok(with_etag(write_success_response(&applied), applied.revision_after))
@@ -128,6 +128,18 @@ impl KvService {
             Some(_) | None => problem,
         })
     }
+}
+
+/// Returns how a put is attached to the `lease` that its caller has named. No lease has the id 0,
+/// which usually comes from an unset variable, and must not make a key that never expires.
+pub(super) fn attachment_to(lease: Option<i64>) -> Result<Attach, Problem> {
+    let Some(id) = lease else { return Ok(Attach::None) };
+    LeaseId::new(id).map(Attach::To).ok_or_else(|| {
+        Problem::bad_request("Bad lease")
+            .detail("`lease` is 0, which is not the id of a lease")
+            .outcome(Outcome::NotApplied)
+            .hint("for a key that does not expire, leave `lease` out")
+    })
 }
 
 /// Returns the response to a successful write of one key.

@@ -75,6 +75,12 @@ impl EventsPage {
     pub fn has_more(&self) -> bool {
         self.has_more.or(self.more).unwrap_or(self.next_index <= self.delivered_index)
     }
+
+    /// Returns whether a node of version 0.5.0 has passed the request on, and so has dropped the
+    /// options that it does not know.
+    pub(crate) const fn is_from_older_node(&self) -> bool {
+        self.has_more.is_none()
+    }
 }
 
 /// The name of a value in a [`ValuesPage`](crate::ValuesPage).

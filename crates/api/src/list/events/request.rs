@@ -157,13 +157,19 @@ impl EventsRequest {
 fn parse_form(request: &Request<Incoming>) -> Result<Form, Problem> {
     let query = Query::of(request.uri());
     let is_reverse = query.flag("reverse", false)?;
+    let first_given =
+        |names: &[&'static str]| names.iter().copied().find(|name| query.get(name).is_some());
     if !query.flag("stream", sse::is_preferred(request.headers()))? {
-        if query.get("progress_ms").is_some() {
-            return Err(bad_query("a page takes no `progress_ms`").hint("add stream=true"));
+        if let Some(name) = first_given(&["progress_ms", "caught_up", "cursors"]) {
+            return Err(bad_query(&format!("a page takes no `{name}`")).hint("add stream=true"));
+        }
+        // A client node forwards every page with a `wait_ms`, which may be 0.
+        if is_reverse && millis_option(query, "wait_ms")?.is_some_and(|ms| ms > 0) {
+            return Err(bad_query("`reverse` reads older events, so it takes no `wait_ms`"));
         }
         return Ok(if is_reverse { Form::ReversePage } else { Form::Page });
     }
-    if let Some(name) = ["limit", "until"].into_iter().find(|name| query.get(name).is_some()) {
+    if let Some(name) = first_given(&["limit", "until", "wait_ms"]) {
         return Err(bad_query(&format!("a stream has no end, so it takes no `{name}`")));
     }
     if is_reverse {

@@ -47,7 +47,8 @@ impl ImportStep {
     pub(super) fn native_txn_for_key(self, key: &KeyValue) -> TxnBody {
         let [name, value_base64] = [&key.key, &key.value].map(|bytes| Some(STANDARD.encode(bytes)));
         let of_key = ConditionBody { key_base64: name.clone(), ..ConditionBody::default() };
-        let put = PutBody { key_base64: name, lease: Some(key.lease), ..PutBody::default() };
+        let lease = Some(key.lease).filter(|id| *id != 0);
+        let put = PutBody { key_base64: name, lease, ..PutBody::default() };
         let put = |value_base64| vec![Action::Put(PutBody { value_base64, ..put })];
         let (conditions, then) = match self {
             Self::Create => {
