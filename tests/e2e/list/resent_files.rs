@@ -28,6 +28,7 @@ fn a_long_file_is_refused_the_second_time_and_can_be_continued() {
         let again = send_file(&cluster, 2500, &["--key", "import", "--from-line", from_line]);
         let message = String::from_utf8(again.stderr).unwrap();
         assert_eq!(again.status.code(), Some(4), "{message}");
+        assert!(!message.contains("not written"), "{message}");
         assert!(message.contains("continue with --from-line 2001 --key import"), "{message}");
     }
     let rest = send_file(&cluster, 2500, &["--key", "import", "--from-line", "2001"]);

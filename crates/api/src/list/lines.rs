@@ -250,10 +250,12 @@ impl LineReader {
                 "nothing from line {number} on was taken: send all lines again under the same key, \
                  and none is applied twice"
             )
-        } else if line_failed.is_cancelled() {
-            format!("nothing from line {number} on was taken: continue at the line that has failed")
         } else {
-            format!("nothing from line {number} on was taken: send it again")
+            // Lines before `number` may fail too, after this hint was written.
+            format!(
+                "nothing from line {number} on was taken: continue after the last line that was \
+                 appended; GET /requests/ID tells about a line whose response does not"
+            )
         };
         let last = error_line(number, not_applied(problem).hint(hint));
         let last = LineResponse { text: last, _permit: None };

@@ -67,13 +67,17 @@ pub(super) async fn send_lines(
     {
         let Batch { first_line, last_line, values } = &batch;
         let reply = client.append_lines_once(key, *first_line..=*last_line, values).await;
+        let last_line_sent = reply.as_ref().err().and_then(Error::last_line_sent);
         let reply = reply.map_err(to_failure).map_err(|failure| {
             let what = match last_line - first_line {
                 0 => format!("line {first_line} was"),
                 _ => format!("lines {first_line} to {last_line} were"),
             };
-            let describe_outcome = describe_outcome(may_have_been_written(failure.exit), &what);
-            progress.add_progress_to_failure(failure.with_headline(&describe_outcome), key)
+            let headline = match last_line_sent {
+                Some(line) => format!("the file is already appended up to line {line}"),
+                None => describe_outcome(may_have_been_written(failure.exit), &what),
+            };
+            progress.add_progress_to_failure(failure.with_headline(&headline), key)
         });
         if let Ok(reply) = &reply {
             progress.record_written_batch(&batch, reply);
