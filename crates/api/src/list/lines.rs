@@ -254,7 +254,7 @@ impl LineReader {
             // Lines before `number` may fail too, after this hint was written.
             format!(
                 "nothing from line {number} on was taken: continue after the last line that was \
-                 appended; GET /requests/ID tells about a line whose response does not"
+                 appended; if its outcome is not known, ask GET /requests/ID"
             )
         };
         let last = error_line(number, not_applied(problem).hint(hint));
