@@ -27,7 +27,7 @@ const COMPUTED: &[(&str, u16, &[&str])] = &[
         503,
         &["This machine waits to join its cluster", "This machine waits to take over from etcd"],
     ),
-    ("crates/http/src/body/json.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
+    ("crates/http/src/body/strict.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
     // It names a wrong header of another node.
     ("crates/http/src/link/inbound.rs", 400, &[]),
     ("crates/node/src/client/problem.rs", 422, &["Idempotency-Key used with another value"]),

@@ -103,8 +103,10 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<Rules> {
             .or("send the body {\"key\": NAME, \"value\": …}; POST /txn appends on a condition"),
         E::Read | E::GetValues => takes("from after filter limit consistency")
             .or("GET /watch follows the list, and GET /events selects values by name or time"),
-        E::Watch | E::ForwardWatch => takes("from cursor cursors caught_up progress_ms filter resumed")
-            .or("this call follows the list, and GET /watch/keys follows keys"),
+        E::Watch | E::ForwardWatch => {
+            takes("from cursor cursors caught_up progress_ms filter resumed")
+                .or("this call follows the list, and GET /watch/keys follows keys")
+        }
         E::Events => takes(
             "prefix key from cursor since until last reverse complete cursors caught_up wait_ms \
              progress_ms stream values limit consistency resumed",

@@ -26,8 +26,8 @@ pub(super) fn check_readable(value: &RawValue) -> Result<(), Problem> {
     })
 }
 
-/// Parses a part of a value completely, and discards it. Serde's `IgnoredAny` would skip numbers and
-/// strings without decoding them.
+/// Parses a part of a value completely, and discards it. Serde's `IgnoredAny` would skip numbers
+/// and strings without decoding them.
 #[derive(Clone, Copy)]
 struct Part {
     /// How many arrays and objects enclose the part.

@@ -22,7 +22,10 @@ pub struct TxnBody {
 impl TxnBody {
     /// Refuses the deletion of an empty prefix, which usually comes from an unset variable.
     pub fn check_deletions(&self) -> Result<(), &'static str> {
-        let deletes_all = |action: &Action| matches!(action, Action::Delete(keys) if keys.prefix.as_deref() == Some(""));
+        let deletes_all = |action: &Action| {
+            let Action::Delete(keys) = action else { return false };
+            keys.prefix.as_deref() == Some("")
+        };
         if self.then.iter().chain(&self.or_else).any(deletes_all) {
             return Err("the `prefix` of a `delete` is empty, which would delete all keys");
         }

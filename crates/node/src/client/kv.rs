@@ -121,8 +121,8 @@ impl KvClient {
     /// the node has lost contact with the leader.
     ///
     /// # Errors
-    /// When `caller` lacks a permission, the store refuses the lookup, or no learner responds within
-    /// `timeout`.
+    /// When `caller` lacks a permission, the store refuses the lookup, or no learner responds
+    /// within `timeout`.
     pub async fn look_up(
         &self,
         caller: &Admission,
