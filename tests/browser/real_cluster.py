@@ -74,7 +74,8 @@ class Store:
     def put(self, key: str | bytes, value: str | bytes, lease: int = 0) -> None:
         """Writes a key."""
         data = value.encode() if isinstance(value, str) else value
-        self.call("PUT", f"keys/{quote(key, safe='')}?lease={lease}", data)
+        query = f"?lease={lease}" if lease else ""
+        self.call("PUT", f"keys/{quote(key, safe='')}{query}", data)
 
     def entry(self, key: str | bytes) -> dict[str, Any] | None:
         """A key with its revisions, or None if it does not exist."""

@@ -12,7 +12,7 @@ use paxosd_http::{Problem, Query};
 use serde::Deserialize;
 
 use super::kv::{Overview, key_in_path};
-use super::list::IDEMPOTENCY_KEY_HEADER;
+use super::list::{IDEMPOTENCY_KEY_HEADER, LINES_HEADER};
 use super::request::read_raw_body;
 use super::routes::Endpoint;
 
@@ -50,12 +50,16 @@ pub(super) fn check(endpoint: Endpoint, request: &Request<Incoming>) -> Result<b
 /// Reads the body of a call that takes none.
 ///
 /// # Errors
-/// 400 unless the body is empty or `{}`.
+/// 400 unless the body is empty, `{}` or `null`.
 pub(super) async fn check_unexpected_body(
     config: &Config,
     request: &mut Request<Incoming>,
 ) -> Result<(), Problem> {
     let body = read_raw_body(config, request).await?;
+    // Some HTTP libraries encode the absence of a body like this.
+    if body.trim_ascii() == b"null" {
+        return Ok(());
+    }
     parse_request::<EmptyBody>(&body)
         .map(drop)
         .map_err(|problem| problem.hint("this call takes no body; options go into the query"))
@@ -189,6 +193,7 @@ impl Rules {
 /// obeys. Only a write of a single key supports `If-Match` and `If-None-Match`.
 fn check_write_headers(endpoint: Endpoint, headers: &HeaderMap) -> Result<(), Problem> {
     let is_single_key = matches!(endpoint, Endpoint::PutKey | Endpoint::DeleteKey);
+    let is_append = matches!(endpoint, Endpoint::Send | Endpoint::Propose);
     let once = "send it once";
     let elsewhere = "only PUT and DELETE of one key take it; POST /txn has conditions in its body";
     let condition = if is_single_key { (1, once) } else { (0, elsewhere) };
@@ -204,6 +209,7 @@ fn check_write_headers(endpoint: Endpoint, headers: &HeaderMap) -> Result<(), Pr
         (IF_UNMODIFIED_SINCE, (0, "keys have revisions, not times; send If-Match: \"REVISION\"")),
         (CONTENT_RANGE, (0, "send the whole value")),
         (IDEMPOTENCY_KEY_HEADER, idempotency_key),
+        (LINES_HEADER, if is_append { (1, once) } else { (0, "only POST /send takes it") }),
     ] {
         if headers.get_all(&name).iter().nth(count_max).is_some() {
             return Err(Problem::bad_request("Unsupported option")
@@ -259,6 +265,7 @@ mod tests {
             ("GET /watch/keys?caught_up", "progress_ms"),
             ("GET /events?direction=backwards", "reverse"),
             ("POST /leases/7?ttl=60", "keeps its ttl"),
+            ("POST /events paxos-lines", "POST /send"),
             ("POST /leases idempotency-key", "another lease"),
             ("POST /send?request_id=7", "Idempotency-Key"),
             ("POST /send?wait=false&wait=true", "a call for each"),

@@ -225,8 +225,10 @@ fn fill(cluster: &Cluster, count: u64, lease: &Value) {
             scope.spawn(move || {
                 for first in (writer..count / KEYS_AT_ONCE).step_by(4).map(|it| it * KEYS_AT_ONCE) {
                     let key = |number| format!("t/{number:08}");
-                    let put =
-                        |it| json!({ "put": { "key": key(it), "value": "1", "lease": lease } });
+                    let put = |it| match lease.as_i64().filter(|id| *id != 0) {
+                        Some(id) => json!({ "put": { "key": key(it), "value": "1", "lease": id } }),
+                        None => json!({ "put": { "key": key(it), "value": "1" } }),
+                    };
                     let puts: Vec<_> = (first..first + KEYS_AT_ONCE).map(put).collect();
                     assert_eq!(client.post("/txn", &json!({ "then": puts })).unwrap().status, 200);
                 }

@@ -70,7 +70,8 @@ async fn the_client_the_lock_service_and_the_overview_count_these_keys() {
         ("c", "c/last-run".to_owned(), 0, [false, true, false]),
         ("d", format!("dd/{other:x}"), other, [false, false, false]),
     ] {
-        client.put(&key, "").lease(lease).await.unwrap();
+        let put = client.put(&key, "");
+        if lease == 0 { put.await } else { put.lease(lease).await }.unwrap();
         let mut is_shown = false;
         let note = |lock: LockStatus| is_shown |= lock.name.0 == name;
         client.overview("", 100).for_each(note).await.unwrap();

@@ -19,7 +19,8 @@ use crate::support::raw;
 fn status(port: u16, method: &str, path: &str, token: &str) -> u16 {
     let header = format!("authorization: Bearer {token}");
     let headers: &[&str] = if token.is_empty() { &[] } else { &[&header] };
-    let answer = raw::call(port, method, path, headers, br#"{"value": 1}"#);
+    let body = if method == "GET" { "" } else { r#"{"value": 1}"# };
+    let answer = raw::call(port, method, path, headers, body.as_bytes());
     if matches!(answer.status, 401 | 403) {
         assert_eq!(answer.header("content-type"), Some("application/problem+json"));
         assert_eq!(answer.json()["ok"], false);

@@ -9,7 +9,7 @@ use paxosd_http::{Caller, Problem};
 use super::write::idempotency_key_text;
 
 /// The header that says which lines of a file the values of a request are, as `FIRST-LAST`.
-const LINES_HEADER: HeaderName = HeaderName::from_static("paxos-lines");
+pub(crate) const LINES_HEADER: HeaderName = HeaderName::from_static("paxos-lines");
 
 /// Returns the guards for a write of `caller` that has an idempotency key.
 pub(super) fn guards_of(caller: &Caller, lines: Option<FileLines>) -> WriteGuards {

@@ -22,6 +22,7 @@ use paxosd_node::client::{LearnerClient, ListClient, LocalLearner};
 use paxosd_node::proposer::ProposerHandle;
 use paxosd_node::{Settings, Streams};
 
+pub(super) use self::guards::LINES_HEADER;
 pub(super) use self::permissions::recheck_permissions_while_sending;
 pub(super) use self::responses::ResponseBody;
 pub(super) use self::values::{ValueBody, parse_read_query, raw_json};

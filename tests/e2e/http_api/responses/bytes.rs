@@ -110,11 +110,13 @@ fn keys_that_are_too_long_for_a_url_are_listed_and_exported() {
     // They differ only at their ends, and fill more than one page. Some are not UTF-8.
     let write = |last: u8| {
         let key = [b"a/", &*vec![b'k'; 200_000], &[last]].concat();
-        let put = json!({
+        let mut put = json!({
             "key_base64": STANDARD.encode(key),
             "value_base64": STANDARD.encode([last]),
-            "lease": last.is_multiple_of(2).then_some(&lease),
         });
+        if last.is_multiple_of(2) {
+            put["lease"] = json!(lease);
+        }
         let answer = client.post("/txn", &json!({ "then": [{ "put": put }] })).unwrap();
         answer.json["revision"].as_u64().unwrap()
     };

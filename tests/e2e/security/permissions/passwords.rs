@@ -68,10 +68,9 @@ fn a_reader_sees_the_name_of_a_writer_and_only_an_administrator_sees_an_address(
     let callers = |pair| {
         let reads = [
             ("GET /keys/a/1", "/caller"),
-            ("GET /keys/a/1?addresses=true", "/caller"),
-            ("GET /keys?prefix=a/&addresses=true", "/keys/0/caller"),
+            ("GET /keys?prefix=a/", "/keys/0/caller"),
             ("GET /keys?prefix=a/&folders=true", "/keys/0/caller"),
-            ("GET /store/history?addresses=true&key=a/1", "/versions/0/caller"),
+            ("GET /store/history?key=a/1", "/versions/0/caller"),
             ("GET /keys/a/2", "/caller"),
         ];
         reads.map(|(read, field)| {
@@ -80,9 +79,10 @@ fn a_reader_sees_the_name_of_a_writer_and_only_an_administrator_sees_an_address(
             response.json().pointer(field).and_then(Value::as_str).unwrap_or("-").to_owned()
         })
     };
-    assert_eq!(callers(ANN), ["-", "-", "-", "-", "-", "root"]);
+    assert_eq!(callers(ANN), ["-", "-", "-", "-", "root"]);
+    assert_eq!(call(&cluster, ANN, "GET /keys/a/1?addresses=true", &Value::Null).status, 400);
     let address = "127.0.0.1";
-    assert_eq!(callers(ROOT), [address, address, address, address, address, "root"]);
+    assert_eq!(callers(ROOT), [address, address, address, address, "root"]);
 }
 
 fn cluster_with_users() -> Cluster {
