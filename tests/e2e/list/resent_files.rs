@@ -38,6 +38,19 @@ fn a_long_file_is_refused_the_second_time_and_can_be_continued() {
 }
 
 #[test]
+fn a_file_that_has_grown_is_told_where_it_continues() {
+    let cluster = Cluster::start();
+    cluster.wait_for_format();
+    assert!(send_file(&cluster, 1500, &["--key", "log"]).status.success());
+
+    let again = send_file(&cluster, 2500, &["--key", "log"]);
+
+    let message = String::from_utf8(again.stderr).unwrap();
+    assert!(message.contains("continue with --from-line 1501 --key log"), "{message}");
+    assert_eq!(cluster.agreed_values(&LEARNERS).len(), 1500);
+}
+
+#[test]
 fn a_stream_that_is_sent_again_after_other_writes_appends_only_its_new_lines() {
     let cluster = Cluster::start_with(|config| config.limits.idempotency_window = WINDOW);
     cluster.wait_for_format();

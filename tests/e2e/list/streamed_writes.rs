@@ -242,8 +242,10 @@ fn a_stream_that_is_sent_again_under_its_key_is_applied_once() {
     assert_eq!(indices(&send("1\n1\n")), [Some(1), Some(2)]);
     assert_eq!(indices(&send("1\n1\n3\n")), [Some(1), Some(2), Some(3)]);
     let changed = send("1\n2\n3\n4\n");
-    assert_eq!(indices(&changed), [Some(1), None, Some(3), Some(4)]);
+    assert_eq!(Vec::from_iter(indices(&changed).into_iter().flatten()), [1], "another file");
     assert_eq!((&changed[1]["status"], &changed[1]["line"]), (&json!(422), &json!(2)));
+    assert_eq!(cluster.agreed_values(&LEARNERS), [1, 1, 3]);
+    assert_eq!(indices(&send("1\n1\n3\n4\n")), [Some(1), Some(2), Some(3), Some(4)]);
     let single = cluster.client(2).post_keyed("load 1/4", &json!({ "value": 4 })).unwrap();
     assert_eq!(single.json["index"], 4, "{}", single.json);
     assert_eq!(cluster.agreed_values(&LEARNERS), [1, 1, 3, 4]);

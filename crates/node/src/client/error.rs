@@ -188,10 +188,7 @@ impl CallError {
     pub const fn continues_stream(&self) -> bool {
         matches!(
             self,
-            Self::TooLarge { .. }
-                | Self::KeyReused(_)
-                | Self::AlreadySent { .. }
-                | Self::RepeatedWithoutDetails(_)
+            Self::TooLarge { .. } | Self::AlreadySent { .. } | Self::RepeatedWithoutDetails(_)
         )
     }
 

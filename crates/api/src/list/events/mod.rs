@@ -166,7 +166,7 @@ impl ValuesService {
         let hint = if params.last.is_some() || params.form == Form::ReversePage {
             "leave out complete=true to read the events that are left"
         } else {
-            "write from=oldest to read the events that are left"
+            "write from=oldest, without complete=true, to read the events that are left"
         };
         let oldest = list.beginning();
         self.missing_error(list, list.gaps.next_value(Index::FIRST))

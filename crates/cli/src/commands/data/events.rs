@@ -158,7 +158,9 @@ fn events_failure(error: Error, args: &EventsArgs, has_begun: bool) -> Failure {
         return read_failure(error).hint("leave out --complete to print the events that are left");
     }
     if is_cut && args.from.is_none() && !args.reverse && !has_begun {
-        return read_failure(error).hint("write --from oldest to print the events that are left");
+        let hint =
+            "write --from oldest to print the events that are left, or --last N for the newest";
+        return read_failure(error).hint(hint);
     }
     let Some(index) = error.resume_index().filter(|_| !args.reverse) else {
         return read_failure(error);

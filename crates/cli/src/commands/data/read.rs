@@ -104,8 +104,8 @@ impl Printer<'_> {
         if page.omitted > 0 && self.args.filter.is_none() && !self.has_omitted {
             self.has_omitted = true;
             output::print_to_stderr(
-                "the events of callers that are limited to prefixes are left out; --filter all \
-                 prints them too",
+                "events are left out, because their callers are limited to prefixes, or were not \
+                 recorded before version 0.6.0; --filter all prints them too",
             );
         }
         let is_first = !std::mem::replace(&mut self.has_printed, true);

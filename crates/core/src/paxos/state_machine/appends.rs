@@ -59,14 +59,18 @@ impl StateMachine {
         values: &[Bytes],
     ) -> Outcome {
         let digest = Operation::value_digest(values);
-        if let Some(outcome) = self.idempotency.known_outcome(key, guards.owner, digest) {
-            return outcome;
-        }
+        let known = self.idempotency.known_outcome(key, guards.owner, digest);
         if let Some(lines) = guards.lines
             && let Some(last_line) = self.files.last_line_if_passed(guards.owner, lines)
             && !planted(Bug::AppendFileAgain)
+            // The last part of a file that has grown has its former key, but further lines. Its
+            // sender needs to know where the file continues.
+            && known.is_none_or(|known| known == Outcome::KeyReused && lines.last > last_line)
         {
             return Outcome::AlreadySent { last_line };
+        }
+        if let Some(outcome) = known {
+            return outcome;
         }
         let (first, last) = self.list.append(command, values);
         let used = IdempotencyKeyUse { digest, first, last };

@@ -93,17 +93,11 @@ impl Outcome {
         matches!(self, Self::Keys { .. } | Self::KeysRefused(_) | Self::TargetKeys { .. })
     }
 
-    /// Returns whether a stream goes on after a line with this outcome. It does if sending the line
-    /// again could not append it.
+    /// Returns whether a stream goes on after a line with this outcome. It does if the line is in
+    /// the list, or may have been. A reused key shows that the stream is another file.
     #[must_use]
     pub const fn continues_stream(self) -> bool {
-        matches!(
-            self,
-            Self::Applied { .. }
-                | Self::Repeated { .. }
-                | Self::KeyReused
-                | Self::AlreadySent { .. }
-        )
+        matches!(self, Self::Applied { .. } | Self::Repeated { .. } | Self::AlreadySent { .. })
     }
 
     /// Converts the outcome of a cancellation into the outcome of its target. Returns any other

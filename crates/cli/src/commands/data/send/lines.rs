@@ -203,7 +203,10 @@ impl Progress {
                 last_line.saturating_add(1)
             ));
         }
-        if self.values_written == 0 && failure.exit != Exit::Unknown {
+        // Other lines were sent with this key, so sending these again would fail again.
+        let problem = failure.cause.as_ref().and_then(Error::problem);
+        let is_key_reused = problem.is_some_and(|problem| problem.http_status == 422);
+        if is_key_reused || self.values_written == 0 && failure.exit != Exit::Unknown {
             return failure;
         }
         failure.append_hint(&format!(
