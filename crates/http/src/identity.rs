@@ -13,8 +13,8 @@
 //! name, and then only the names are compared. Callers that send no cluster name are served, and
 //! get no such headers in the response.
 //!
-//! A node also identifies its process in each call, so that a [duplicate process](link::Twins) with
-//! the same node id is refused.
+//! A node also identifies its process in each call, so that a
+//! [duplicate process](link::DuplicateDetector) with the same node id is refused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -123,7 +123,7 @@ fn each_page_says_whether_more_follows() {
 #[test]
 fn the_commands_print_everything_unless_they_have_a_limit() {
     let cluster = start();
-    append(&cluster, &["list/a"; 1200]);
+    append(&cluster, &vec!["list/a"; 1200]);
     for (line, count) in [
         ("read", 1200),
         ("read --from 2", 1199),

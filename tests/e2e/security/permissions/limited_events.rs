@@ -64,7 +64,7 @@ fn the_events_of_a_guest_do_not_count_towards_a_limit() {
     let large = json!({ "key": "guests/large", "value": "x".repeat(900_000) });
     for value in ["a", "b", "c"] {
         cluster.client(1).send(value).unwrap();
-        append_as(&cluster, "guest", &["guests/flood"; 1500]);
+        append_as(&cluster, "guest", &vec!["guests/flood"; 1500]);
         // These push the older values out of the learner's memory.
         for _ in 0..4 {
             assert_eq!(ask(port(&cluster), "guest", "POST /events", &large).status, 200);
