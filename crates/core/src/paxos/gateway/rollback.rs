@@ -7,12 +7,9 @@
 
 use twox_hash::XxHash3_128;
 
-use super::{
-    CommandPurpose, Effect, Event, Gateway, OPEN_SESSION_SEQUENCE, Outcome, SessionState,
-    WriteResult,
-};
+use super::{CommandPurpose, Effect, Event, Gateway, Outcome, WriteResult};
 use crate::types::planted::{Bug, planted};
-use crate::types::{Backoff, Instant, Operation, Sequence, SessionId};
+use crate::types::{Instant, Sequence, SessionId};
 
 impl Gateway {
     /// Makes the gateway take its sequence numbers from the clock, instead of counting 1, 2, 3, …
@@ -67,15 +64,7 @@ impl Gateway {
         // Mix the clock into the new session id. The revert of the virtual machine has also reset
         // any random generator, which would repeat an old id.
         let run_id = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
-        self.session = SessionId::first_of(run_id.to_le_bytes());
-        self.session_state = SessionState::Opening;
-        self.session_open_backoff = Backoff::default();
-        self.add_command_with_sequence(
-            now,
-            OPEN_SESSION_SEQUENCE,
-            Operation::Open,
-            CommandPurpose::OpenSession,
-        );
+        self.open_session(now, SessionId::first_of(run_id.to_le_bytes()));
         out.push(Effect::Event(Event::SessionEvicted));
     }
 }

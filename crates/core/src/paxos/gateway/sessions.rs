@@ -5,7 +5,7 @@ use super::{
     WriteResult,
 };
 use crate::types::planted::{Bug, planted};
-use crate::types::{Backoff, Instant, Operation, Sequence};
+use crate::types::{Backoff, Instant, Operation, Sequence, SessionId};
 
 impl Gateway {
     /// Handles a command that was refused because the learners have forgotten its session.
@@ -23,7 +23,7 @@ impl Gateway {
         // Several commands can report the same eviction. Only the first one opens a new session.
         if request.session == self.session {
             out.push(Effect::Event(Event::SessionEvicted));
-            self.open_next_session(now);
+            self.open_session(now, self.session.successor());
         }
         let session = self.session;
         let Some(request) = self.open_commands.get_mut(&sequence) else { return };
@@ -45,9 +45,9 @@ impl Gateway {
         self.unsent_commands.insert(sequence);
     }
 
-    /// Begins to open a new session, after the learners have evicted the current one.
-    fn open_next_session(&mut self, now: Instant) {
-        self.session = self.session.successor();
+    /// Replaces the current session by `session`, and begins to open that.
+    pub(super) fn open_session(&mut self, now: Instant, session: SessionId) {
+        self.session = session;
         self.session_state = SessionState::Opening;
         self.session_open_backoff = Backoff::default();
         self.add_command_with_sequence(
