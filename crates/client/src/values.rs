@@ -325,7 +325,12 @@ impl Values {
             let began = Instant::now();
             let count = self.next_page_length.min(left);
             let page = self.client.call(self.page_request(count)).await;
-            let page = self.verify_history(page).await;
+            let mut page = self.verify_history(page).await;
+            if let Some(last) = &self.last_read_value
+                && page.as_ref().is_ok_and(|page| page.last_request_id.is_some())
+            {
+                page = last.verify_after_pause(&self.client).await.and(page);
+            }
             let Err(error) = page else {
                 self.outage.record_success(&self.client);
                 return page.map(Some);

@@ -345,7 +345,7 @@ impl AdminService {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
         let count = u64::try_from(NEWEST_VALUES_SHOWN).unwrap_or(u64::MAX);
         let wanted = Wanted {
-            from: Index::new(newest.get().saturating_sub(count)).next(),
+            from: learner.start_of_last(count, newest),
             origin: None,
             count_max: NEWEST_VALUES_SHOWN,
             bytes_max: SHOWN_VALUES_BYTES_MAX,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxosd_core::paxos::log_file::ValueAt;
-use paxosd_core::types::{AcceptorId, Ballot, Index, NodeId, Role};
+use paxosd_core::types::{AcceptorId, Ballot, NodeId, Role};
 use paxosd_node::acceptor::AcceptorState;
 use paxosd_node::client::default_filter;
 use paxosd_node::gateway;
@@ -206,8 +206,9 @@ impl AdminService {
         let learner =
             self.roles.learner.as_ref().filter(|learner| learner.fault.borrow().is_none())?;
         let count = u64::try_from(NEWEST_VALUES_SHOWN).unwrap_or(u64::MAX);
+        let newest = *learner.delivered.borrow();
         let wanted = Wanted {
-            from: Index::new(learner.delivered.borrow().get().saturating_sub(count)).next(),
+            from: learner.start_of_last(count, newest),
             origin: None,
             count_max: NEWEST_VALUES_SHOWN,
             bytes_max: SHOWN_VALUES_BYTES_MAX,

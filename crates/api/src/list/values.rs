@@ -47,7 +47,6 @@ impl ValuesService {
         if reading.from.is_none() && filter != Filter::All {
             let extended = self.learner.extend_backwards(plan, filter, timeout).await;
             plan = extended.map_err(|error| self.read_error(error))?;
-            plan.until_max = plan.until;
         }
         // Check now whether the read includes values that this learner has lost from its disk. Once
         // the response has started, the caller cannot fail over to another learner.
@@ -96,7 +95,7 @@ impl ValuesService {
         let learner = self.learner.serving_for(false)?;
         let delivered = *learner.delivered.borrow();
         let wanted = Wanted {
-            from: Index::new(delivered.get().saturating_sub(VALUES_SEARCHED_FOR_DELIVERIES)).next(),
+            from: learner.start_of_last(VALUES_SEARCHED_FOR_DELIVERIES, delivered),
             origin: Some(client),
             count_max: limit,
             bytes_max: DELIVERIES_BYTES_MAX,

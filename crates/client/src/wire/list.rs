@@ -28,7 +28,7 @@ pub struct AppendedAll {
 }
 
 /// One page of values of the list. They have consecutive indices, unless some values are
-/// [`omitted`](Self::omitted).
+/// [`omitted`](Self::omitted), or the page has the newest values and passes the gap of a restore.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct ValuesPage {
@@ -53,7 +53,7 @@ pub struct ValuesPage {
     /// limited to prefixes. [`Values::unfiltered`](crate::Values::unfiltered) reads them too.
     #[serde(default)]
     pub omitted: u64,
-    /// The index of each value, if some values are omitted.
+    /// The index of each value, unless the page has a value at each of its indices.
     indices: Option<Vec<u64>>,
     /// Whether the list has values before the page.
     #[serde(default)]
@@ -87,6 +87,13 @@ impl ValuesPage {
         let unlisted =
             unlisted.into_iter().flatten().filter(move |index| !(omits_named && is_named(*index)));
         self.indices.iter().flatten().copied().chain(unlisted)
+    }
+
+    /// Returns the index of the value that `last_request_id` has appended, or an index in the gap
+    /// after it.
+    pub(crate) fn last_index(&self) -> u64 {
+        let listed = self.indices.as_deref().filter(|_| self.omitted == 0).and_then(<[_]>::last);
+        listed.copied().unwrap_or_else(|| self.next_index().saturating_sub(1))
     }
 
     pub(crate) fn value_count(&self) -> u64 {

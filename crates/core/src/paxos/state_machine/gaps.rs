@@ -97,10 +97,22 @@ impl Gaps {
         Index::FIRST..end
     }
 
-    /// The first index after the last gap.
+    /// Returns the index at which the last `count` values before `end` begin. If there are fewer,
+    /// the result is the first index that is in no gap.
     #[must_use]
-    pub fn end(&self) -> Index {
-        self.0.last().map_or(Index::FIRST, |gap| gap.until)
+    pub fn start_of_last(&self, mut count: u64, mut end: Index) -> Index {
+        loop {
+            let values = self.values_before(end);
+            let length = values.end.beyond(values.start);
+            if count <= length {
+                return self.next_value(Index::new(values.end.get() - count));
+            }
+            if values.start == Index::FIRST {
+                return self.next_value(Index::FIRST);
+            }
+            count -= length;
+            end = values.start;
+        }
     }
 }
 
@@ -122,7 +134,8 @@ mod tests {
         assert_eq!(next, [3, 10, 10, 10, 13, 13]);
         let ends = [1, 4, 5, 13].map(|index| gaps.next_gap(Index::new(index)).map(Index::get));
         assert_eq!(ends, [Some(4), Some(4), Some(12), None]);
-        assert_eq!((gaps.end().get(), Gaps::default().end().get()), (13, 1));
+        let starts = [0, 1, 2, 3, 5, 9].map(|count| gaps.start_of_last(count, Index::new(13)));
+        assert_eq!(starts.map(Index::get), [13, 11, 10, 3, 1, 1]);
     }
 
     #[test]

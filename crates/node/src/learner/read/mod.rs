@@ -25,6 +25,7 @@ use bytes::Bytes;
 use paxosd_core::kv::Named;
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
+use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::types::Index;
 
 pub use self::backwards::EarlierEvents;
@@ -62,6 +63,8 @@ pub struct Plan {
     pub stored: Range<Index>,
     /// How far the read can go beyond `until`: to the end of the list, or to the next gap.
     pub until_max: Index,
+    /// The gaps that the read passes.
+    pub passed_gaps: Gaps,
     /// Where the first values of the range are stored.
     pub place: ValueSource,
 }
@@ -254,6 +257,12 @@ impl LearnerHandle {
         if passed.len() > 1 && self.inbox.try_send(Input::Call(Call::Passed(passed))).is_err() {
             tracing::debug!("the learner's inbox is full; the marks of a scan are dropped");
         }
+    }
+
+    /// Returns the index at which the newest `count` values begin, up to and including `last`.
+    #[must_use]
+    pub fn start_of_last(&self, count: u64, last: Index) -> Index {
+        self.gaps.borrow().start_of_last(count, last.next())
     }
 
     /// Returns the newest values that match `wanted`, oldest first, or `None` if the node is

@@ -40,9 +40,10 @@ impl LearnerHandle {
     ) -> Option<Result<Plan, Missing>> {
         // Release the values that the plan keeps in memory, because the search may take long.
         let mut plan = Plan { place: ValueSource::Memory(Vec::new()), ..plan };
-        let lowest = self.gaps.borrow().values_before(plan.until).start.max(plan.stored.start);
+        let lowest = plan.stored.start;
+        let gaps = plan.passed_gaps.clone();
         let mut range = plan.from..plan.until;
-        let mut wanted = plan.until.beyond(plan.from);
+        let mut wanted = gaps.values_between(plan.from.previous(), plan.until.previous());
         let mut omitted_bytes = 0;
         let mut extra = 1;
         while plan.from > lowest && wanted > 0 && omitted_bytes < OMITTED_BYTES_MAX {
@@ -60,8 +61,7 @@ impl LearnerHandle {
                 break;
             }
             omitted_bytes += scan.omitted_bytes;
-            let start = Index::new(range.start.get().saturating_sub(wanted + extra));
-            range = start.max(lowest)..range.start;
+            range = gaps.start_of_last(wanted + extra, range.start).max(lowest)..range.start;
             extra = (2 * extra).min(EXTRA_VALUES_MAX);
         }
         Some(Ok(plan))
@@ -80,6 +80,7 @@ impl LearnerHandle {
             if let Err(missing) = read {
                 return Some(Err(missing));
             }
+            scan.range.start = self.gaps.borrow().next_value(scan.range.start);
             // The learner has lost values that it had delivered, as when it rebuilds its log.
             if scan.range.start == start {
                 return None;

@@ -113,14 +113,19 @@ impl Tail {
     }
 
     /// Locates the values that `reading` requests. Values that are no longer in memory are on disk,
-    /// at the log positions in `marks`.
+    /// at the log positions in `marks`. Only a read of the newest values passes gaps.
     pub(in crate::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
         let Reading { linearizable, from, limit, .. } = *reading;
-        let default_from =
-            Index::new(self.delivered_index.get().saturating_sub(u64::from(limit))).next();
-        let default_from = default_from.max(self.oldest_index).max(self.skipped_indices.end());
-        let from = from.map_or(default_from, |from| from.max(Index::FIRST));
-        Plan { linearizable, ..self.find(marks, from, from.plus(u64::from(limit))) }
+        let limit = u64::from(limit);
+        if let Some(from) = from.map(|from| from.max(Index::FIRST)) {
+            return Plan { linearizable, ..self.find(marks, from, from.plus(limit)) };
+        }
+        let gaps = self.skipped_indices.clone();
+        let end = self.delivered_index.next();
+        let from = gaps.next_value(gaps.start_of_last(limit, end).max(self.oldest_index));
+        let until = gaps.values_before(end).end.max(from);
+        let first_part = self.find(marks, from, until);
+        Plan { linearizable, until, until_max: until, passed_gaps: gaps, ..first_part }
     }
 
     /// Locates the delivered values from `from` up to but excluding `until`. The result ends early
@@ -135,7 +140,7 @@ impl Tail {
         let first_in_memory =
             self.entries.get(self.position_of_entry_with(from)).map(|entry| entry.first_index);
         let mark = marks.partition_point(|mark| mark.index <= from).checked_sub(1);
-        let source = match mark.and_then(|mark| marks.get(mark)) {
+        let place = match mark.and_then(|mark| marks.get(mark)) {
             _ if from < until && from < first_stored => ValueSource::Deleted(first_stored),
             Some(&mark)
                 if from < until
@@ -149,7 +154,8 @@ impl Tail {
             Some(_) | None => ValueSource::Memory(self.entries_between(from, until)),
         };
         let stored = gaps.next_value(self.oldest_index)..gaps.values_before(delivered.next()).end;
-        Plan { linearizable: false, from, until, delivered, stored, until_max, place: source }
+        let passed_gaps = Gaps::default();
+        Plan { linearizable: false, from, until, delivered, stored, until_max, passed_gaps, place }
     }
 
     /// Returns the entries with the values from `from` up to but excluding `until`. Stops early

@@ -306,7 +306,7 @@ impl Text {
                 piece.extend_from_slice(format!("{comma}{{\"index\":{index},{key}}}").as_bytes());
                 self.value_format = ValueFormat::Name { is_first: false };
             }
-            self.next_index = value.index.next();
+            self.next_index = self.index_after(value);
             return true;
         }
         if key.is_some() && self.page.is_some() {
@@ -346,9 +346,13 @@ impl Text {
 
     /// Records that `value` is done, and moves on to the next index.
     fn advance_past(&mut self, value: &ValueAt) {
-        self.next_index = value.index.next();
+        self.next_index = self.index_after(value);
         self.next_value_bytes_written = 0;
         self.last_command_id = Some(value.id);
+    }
+
+    fn index_after(&self, value: &ValueAt) -> Index {
+        self.page.as_ref().map_or_else(|| value.index.next(), |page| page.index_after(value.index))
     }
 
     /// Returns the current position of a reader that has begun at `start`.
@@ -432,6 +436,8 @@ fn write_sse_data_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> 
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::state_machine::Gaps;
+
     use super::super::entry_of;
     use super::*;
     use crate::learner::ValueSource;
@@ -454,10 +460,10 @@ mod tests {
     fn plan(from: u64, until: u64) -> Plan {
         let from = Index::new(from);
         let until = Index::new(until);
-        let source = ValueSource::Memory(Vec::new());
+        let (place, passed_gaps) = (ValueSource::Memory(Vec::new()), Gaps::default());
         let (delivered, until_max) = (Index::new(9), Index::new(10));
         let stored = Index::FIRST..until_max;
-        Plan { linearizable: false, from, until, delivered, stored, until_max, place: source }
+        Plan { linearizable: false, from, until, delivered, stored, until_max, passed_gaps, place }
     }
 
     fn page(from: u64, until: u64, shown: Filter) -> Text {

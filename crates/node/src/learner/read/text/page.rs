@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::ops::Range;
 
 use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::reads::Filter;
 use paxosd_core::types::{CommandId, EpochDigest, Index};
 
@@ -32,8 +33,10 @@ pub(super) struct ValuePage {
     stored: Range<Index>,
     /// Identifies the history of the list, so that a reader can notice a restore from a backup.
     history: Option<EpochDigest>,
-    /// The indices of the values in the page. They are recorded once a value has been omitted.
-    indices: Vec<Index>,
+    /// The gaps that the page passes.
+    gaps: Gaps,
+    /// The indices of the values in the page. `None` until it omits a value or passes a gap.
+    indices: Option<Vec<Index>>,
     omitted: u64,
     omitted_max: u64,
     omitted_bytes: usize,
@@ -49,26 +52,33 @@ impl ValuePage {
             delivered: plan.delivered,
             stored: plan.stored.clone(),
             history,
-            indices: Vec::new(),
+            gaps: plan.passed_gaps.clone(),
+            indices: None,
             omitted: 0,
             omitted_max: if filter == Filter::Unnamed { OMITTED_NAMES_MAX } else { u64::MAX },
             omitted_bytes: 0,
         }
     }
 
+    /// Returns the index at which the page goes on after the value at `index`.
+    pub(super) fn index_after(&self, index: Index) -> Index {
+        self.gaps.next_value(index.next())
+    }
+
     /// Records that the page has written or omitted `value`, and returns the index before which the
     /// page now ends at the latest.
     pub(super) fn pass(&mut self, value: &ValueAt, is_omitted: bool) -> Index {
+        self.next = self.index_after(value.index);
+        if is_omitted || self.next != value.index.next() {
+            let earlier = self.planned.start.get()..value.index.get();
+            self.indices.get_or_insert_with(|| earlier.map(Index::new).collect());
+        }
         if is_omitted {
-            if self.omitted == 0 {
-                self.indices.extend((self.planned.start.get()..value.index.get()).map(Index::new));
-            }
             self.omitted += 1;
             self.omitted_bytes += cost_of(value);
-        } else if self.omitted > 0 {
-            self.indices.push(value.index);
+        } else if let Some(indices) = &mut self.indices {
+            indices.push(value.index);
         }
-        self.next = value.index.next();
         let wants_more = self.omitted > 0 && self.next < self.planned.end.plus(self.omitted);
         let may_go_on = self.omitted < self.omitted_max && self.omitted_bytes < OMITTED_BYTES_MAX;
         if wants_more && may_go_on { self.until_max } else { self.planned.end.max(self.next) }
@@ -79,9 +89,9 @@ impl ValuePage {
         let Self { next, delivered, omitted, .. } = *self;
         let first = self.planned.start;
         let consistency = if self.is_linearizable { "linearizable" } else { "stale" };
-        if omitted > 0 {
+        if let Some(indices) = &self.indices {
             piece.write_all(b"],\"indices\":[")?;
-            for (position, index) in self.indices.iter().enumerate() {
+            for (position, index) in indices.iter().enumerate() {
                 write!(piece, "{}{index}", if position == 0 { "" } else { "," })?;
             }
         }
