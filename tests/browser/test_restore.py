@@ -24,8 +24,8 @@ WATCH = """() => {
         return seen;
     };
     window.lists = [
-        watch("../watch?cursors=true", "message", (it) => it.value),
-        watch("../events?prefix=orders/&cursors=true", "message", (it) => it.value),
+        watch("../watch", "message", (it) => it.value),
+        watch("../events?prefix=orders/", "message", (it) => it.value),
     ];
     window.keys = watch("../watch/keys?key=order", "change", (it) => it.changes[0].value);
     window.watches = [...lists, keys];
@@ -51,7 +51,7 @@ def restore(store: Store, options: list[str]) -> None:
         store.start(role)
 
 
-@pytest.mark.parametrize("options", [[], ["--skip-to", "auto"]], ids=["no gap", "gap"])
+@pytest.mark.parametrize("options", [["--keep-indices"], []], ids=["no gap", "gap"])
 def test_each_stream_gets_every_event_or_fails(
     visit: Visit, tmp_path: Path, options: list[str]
 ) -> None:

@@ -829,7 +829,7 @@ paths:
                     description: How many values the filter has left out, if any.
                     $ref: "#/components/schemas/Count"
                   indices:
-                    description: The index of each value, if some are left out.
+                    description: The index of each value, if the page leaves out values or passes a gap.
                     type: array
                     items: {$ref: "#/components/schemas/Count"}
         "410": {$ref: "#/components/responses/Gone"}
@@ -872,8 +872,8 @@ paths:
         - &cursors
           name: cursors
           in: query
-          description: The ids of a stream are cursors, with which a restore is noticed.
-          schema: {type: boolean}
+          description: Whether the ids of a stream are cursors. An index cannot show every loss.
+          schema: {type: boolean, default: true}
         - &caught-up
           name: caught_up
           in: query

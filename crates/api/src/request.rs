@@ -149,7 +149,7 @@ pub(super) fn id_after_last_event<B>(request: &Request<B>) -> Result<Option<u64>
         return Ok(None);
     }
     let last = sse::last_event_id(request.headers()).ok_or_else(|| {
-        Problem::bad_request("Bad Last-Event-ID").hint("send the id of the last event: a number")
+        Problem::bad_request("Bad Last-Event-ID").hint("send the id of the last event, unchanged")
     })?;
     Ok(Some(last.saturating_add(1)))
 }

@@ -1,8 +1,8 @@
 //! Decides where a reader of the list begins or resumes, for all routes that take a position.
 //!
-//! Retention deletes the oldest values. A restore from a backup loses the newest ones, and may
-//! leave a gap in the indices. A reader must go on if neither affects it, and get an error
-//! otherwise.
+//! Retention deletes the oldest values. A restore from a backup loses the newest ones, and leaves a
+//! gap in the indices. Putting back a copy of all volumes loses them without any trace. A reader
+//! must go on if none of these affects it, and get an error otherwise.
 
 use crate::paxos::state_machine::Gaps;
 use crate::reads::Bookmark;
@@ -53,7 +53,7 @@ pub struct Position {
 pub enum Refusal {
     /// The value at this index is deleted, or the index lies in a gap.
     Missing(Index),
-    /// A restore has lost values that the reader has passed.
+    /// The list has lost values that the reader has passed.
     Replaced,
     /// The list was restored, and the value that would show whether the reader is affected is gone.
     Unverifiable,
@@ -99,18 +99,21 @@ impl ListState {
         (self.oldest..self.end).contains(&last).then_some(last)
     }
 
-    /// Returns the cursor of `position`, if it comes from another history. The digest of the value
-    /// before that cursor must then be passed to [`ListState::resume`].
+    /// Returns the cursor of `position`, unless it belongs to this history and has passed no value.
+    /// The digest of the value before that cursor must then be passed to [`ListState::resume`].
     #[must_use]
     pub fn cursor_to_verify(&self, position: &Position) -> Option<Bookmark> {
-        position.cursor().filter(|cursor| cursor.history != self.history)
+        position.cursor().filter(|cursor| {
+            cursor.history != self.history || cursor.last != 0 && !planted(Bug::TrustSameHistory)
+        })
     }
 
     /// Returns the index of the first value for a reader at `position`.
     ///
     /// `is_end_confirmed` says whether a quorum has confirmed `self.end` since the reader asked.
-    /// Otherwise this learner may only be behind the reader. `digest` belongs to the value before
-    /// the [cursor to verify](ListState::cursor_to_verify), and is 0 if there is no such value.
+    /// Otherwise this learner may only be behind the reader. The end must be confirmed if it lies
+    /// before the [cursor to verify](ListState::cursor_to_verify). `digest` belongs to the value
+    /// before that cursor, and is 0 if the learner does not have that value.
     ///
     /// # Errors
     /// When the reader would miss a value, or has read one that the list no longer has.
@@ -168,7 +171,7 @@ impl ListState {
         self.gaps.next_value(index)
     }
 
-    /// Checks that the list still has the last value that a cursor from another history has passed.
+    /// Checks that the list still has the last value that a cursor has passed.
     fn verify(&self, position: &Position, digest: u64) -> Result<(), Refusal> {
         let Some(cursor) = self.cursor_to_verify(position) else { return Ok(()) };
         // A stream keeps its first cursor in its URL, and may be far beyond that cursor by now.
@@ -176,10 +179,13 @@ impl ListState {
         let is_intact = cursor.next <= self.end && digest == cursor.last;
         if is_outdated || is_intact || planted(Bug::TrustOldCursor) {
             Ok(())
-        } else if digest == 0 && cursor.next <= self.end {
-            Err(Refusal::Unverifiable)
-        } else {
+        } else if digest != 0 || cursor.next > self.end {
             Err(Refusal::Replaced)
+        } else if cursor.history == self.history {
+            // Retention often deletes the last value of a reader that has missed nothing.
+            Ok(())
+        } else {
+            Err(Refusal::Unverifiable)
         }
     }
 }

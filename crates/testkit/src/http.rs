@@ -12,7 +12,7 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response};
 use serde_json::{Value, json};
 use tokio::runtime::{Handle, Runtime};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::connector::Client;
 use crate::ports::address;
@@ -55,7 +55,7 @@ pub struct HttpResponse {
 /// Server-sent events as they arrive.
 #[derive(Debug)]
 pub struct Stream {
-    /// What a browser would send as `Last-Event-ID`.
+    /// The last id, as a number. For a cursor, that is the index before it.
     pub last_id: Option<u64>,
     runtime: Handle,
     body: Incoming,
@@ -268,8 +268,10 @@ impl Stream {
 
     /// Reads until the text of the stream `is_enough`, and returns that text.
     pub fn text_until(&mut self, is_enough: impl Fn(&str) -> bool) -> String {
+        let deadline = Instant::now() + TIMEOUT;
         while !is_enough(&self.text) {
-            let frame = self.runtime.block_on(async { timeout(TIMEOUT, self.body.frame()).await });
+            let frame =
+                self.runtime.block_on(async { timeout_at(deadline, self.body.frame()).await });
             let Ok(Some(Ok(frame))) = frame else { panic!("the stream ends at {:?}", self.text) };
             self.text.push_str(str::from_utf8(&frame.into_data().unwrap()).unwrap());
         }
@@ -293,9 +295,13 @@ impl Stream {
                 let field = |name: &str| {
                     event.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
                 };
-                self.last_id = field("id:").and_then(|id| id.parse().ok()).or(self.last_id);
-                if let (Some(id), Some(data)) = (field("id:"), field("data:")) {
-                    return Some((id.parse().unwrap(), serde_json::from_str(data).unwrap()));
+                let id = field("id:").map(|id| match id.split_once('-') {
+                    Some((next, _)) => next.parse::<u64>().unwrap() - 1,
+                    None => id.parse().unwrap(),
+                });
+                self.last_id = id.or(self.last_id);
+                if let (Some(id), Some(data)) = (id, field("data:")) {
+                    return Some((id, serde_json::from_str(data).unwrap()));
                 }
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Members are replaced, added and removed while callers write.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use paxosd::config::{Config, NodeConfig};
 use paxosd::types::{NodeId, Role};
@@ -11,6 +11,7 @@ use testkit::load::Load;
 
 use crate::Cluster;
 use crate::disks::{done, run};
+use crate::support::directories::copy_directory;
 use crate::support::raw;
 
 /// Lets only `acceptors` vote, of which `renewed` have a new directory. Repeats the request until
@@ -153,18 +154,6 @@ fn an_acceptor_with_an_old_copy_of_its_directory_votes_again_by_itself() {
     assert_eq!(cluster.client(1).send("after").unwrap().status, 200);
     let values = cluster.agreed_values(&["learner1", "learner2"]);
     assert_eq!(values, ["before", "forgotten", "after"].map(Value::from));
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_directory(&entry.path(), &to);
-        } else {
-            fs::copy(entry.path(), to).unwrap();
-        }
-    }
 }
 
 /// Writes `config` to the file of each of these proposers.

@@ -169,7 +169,7 @@ fn a_quiet_stream_reports_its_progress_and_still_ends_without_a_quorum() {
     append(&cluster, &["other", "other"]);
     let streams = ["/events?stream=true&key=a&from=1&", "/watch?from=3&"].map(|route| {
         let mut stream = cluster.client(1).stream(&format!("{route}progress_ms=250"), None);
-        let progress = "event: progress\ndata: {\"next_index\":3}\nid: 2\n\n";
+        let progress = "event: progress\ndata: {\"next_index\":3}\nid: 3-";
         stream.text_until(|text| text.matches(progress).count() >= 2);
         stream
     });

@@ -5,12 +5,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use hyper::Method;
+use paxosd_client::{Client, ErrorKind};
 use serde_json::{Value, json};
+use testkit::http::TOKEN;
 
 use super::events::{append, page};
 use crate::Cluster;
 use crate::backups::backup_files::{done, paxosd};
 use crate::keys::commands::{command, start, start_with};
+use crate::support::directories::copy_directory;
 use crate::support::segment::with_segments_of;
 
 /// The streams of the list, each with the start of its query.
@@ -62,20 +65,18 @@ fn a_cursor_of_a_stream_notices_a_loss_without_a_gap_and_is_told_where_to_go_on(
     let backup = dir.path().join("backup");
     let old = back_up_one_event(&backup);
     append(&old, &["lost"]);
-    let texts = STREAMS
-        .map(|route| text_until_caught_up(&old, &format!("{route}from=1&cursors=true"), None));
+    let texts = STREAMS.map(|route| text_until_caught_up(&old, &format!("{route}from=1"), None));
     drop(old);
 
-    for (options, resume_index) in [(&[][..], 1), (&["--skip-to", "5000"], 5000)] {
+    for (options, resume_index) in [(&["--keep-indices"][..], 1), (&["--skip-to", "5000"], 5000)] {
         let new = restore(&backup, options);
         append(&new, &["new", "newer"]);
         for (route, text) in STREAMS.iter().zip(&texts) {
             let ids: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
             let [_, kept, lost] = ids[..] else { panic!("{text}") };
-            let path = format!("{route}cursors=true");
-            let resumed = text_until_caught_up(&new, &path, Some(kept));
+            let resumed = text_until_caught_up(&new, route, Some(kept));
             assert!(resumed.contains("\"new\"") && !resumed.contains("kept"), "{resumed}");
-            let refused = refusal(&new, &path, lost);
+            let refused = refusal(&new, route, lost);
             assert_eq!(
                 (&refused["replaced"], &refused["resume_index"]),
                 (&json!(true), &json!(resume_index))
@@ -85,15 +86,91 @@ fn a_cursor_of_a_stream_notices_a_loss_without_a_gap_and_is_told_where_to_go_on(
 }
 
 #[test]
+fn every_reader_notices_that_the_volumes_were_put_back() {
+    const STORING_NODES: [&str; 2] = ["acceptor1", "learner1"];
+    let mut cluster = start();
+    let copy = tempfile::tempdir().unwrap();
+    append(&cluster, &["kept"]);
+    cluster.kill9_all();
+    for name in STORING_NODES {
+        copy_directory(&cluster.data_dir().join(name), &copy.path().join(name));
+    }
+    cluster.start_all();
+    append(&cluster, &["lost"]);
+    let texts =
+        STREAMS.map(|route| text_until_caught_up(&cluster, &format!("{route}from=1"), None));
+    let cursor = page(&cluster, "")["cursor"].take();
+    let runtime = cluster.runtime();
+    let client = Client::builder([format!("http://{}", cluster.client(1))]).token(TOKEN);
+    let mut values = runtime.block_on(async { client.build() }).unwrap().values(1).follow();
+    assert_eq!(runtime.block_on(values.next_page()).unwrap().unwrap().values.len(), 2);
+
+    cluster.kill9_all();
+    for name in STORING_NODES {
+        cluster.wipe(name);
+        copy_directory(&copy.path().join(name), &cluster.data_dir().join(name));
+    }
+    cluster.start_all();
+    append(&cluster, &["new", "newer"]);
+    for (route, text) in STREAMS.iter().zip(&texts) {
+        let ids: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
+        let [_, kept, lost] = ids[..] else { panic!("{text}") };
+        assert!(text_until_caught_up(&cluster, route, Some(kept)).contains("\"new\""), "{route}");
+        assert_eq!(refusal(&cluster, route, lost)["replaced"], true, "{route}");
+    }
+    let refused = page(&cluster, &format!("cursor={}", cursor.as_str().unwrap()));
+    assert_eq!((&refused["replaced"], &refused["resume_index"]), (&json!(true), &json!(1)));
+    let error = runtime.block_on(values.next_page()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ListReplaced, "{error}");
+}
+
+#[test]
+fn the_newest_values_are_read_across_the_gaps_of_restores() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup");
+    let read = |cluster: &Cluster, query: &str| {
+        let page = cluster.client(1).get(&format!("/read?{query}")).unwrap().json;
+        assert_eq!(page["has_more"], false, "{page}");
+        json!([page["values"], page["indices"], page["next_index"]])
+    };
+    let old = start();
+    old.client(1).post("/send", &json!({ "values": ["a", "b"] })).unwrap();
+    done(&paxosd(&old, "backup", &backup, &[]));
+    drop(old);
+
+    let first = restore(&backup, &["--skip-to", "5000"]);
+    assert_eq!(read(&first, ""), json!([["a", "b"], [1, 2], 5000]));
+    assert_eq!(read(&first, "limit=1"), json!([["b"], [2], 5000]));
+    append(&first, &["c"]);
+    let backup = dir.path().join("second");
+    done(&paxosd(&first, "backup", &backup, &[]));
+    drop(first);
+
+    let new = restore(&backup, &["--skip-to", "9000"]);
+    new.client(1).send("d").unwrap();
+    append(&new, &["e"]);
+    assert_eq!(read(&new, ""), json!([["a", "b", "c", "d", "e"], [1, 2, 5000, 9000, 9001], 9002]));
+    assert_eq!(read(&new, "limit=3"), json!([["c", "d", "e"], [5000, 9000, 9001], 9002]));
+    assert_eq!(read(&new, "limit=2"), json!([["d", "e"], null, 9002]));
+    assert_eq!(read(&new, "limit=2&filter=unnamed"), json!([["b", "d"], [2, 9000], 9002]));
+    let names = new.client(1).get("/read").unwrap().json["keys"].take();
+    assert_eq!(names, json!([{ "index": 5000, "key": "c" }, { "index": 9001, "key": "e" }]));
+    let printed = command(&new, "read --limit 4").output().unwrap();
+    assert_eq!(printed.stdout, b"\"b\"\n\"c\"\n\"d\"\n\"e\"\n", "{printed:?}");
+    let shown = new.node_caller("learner1").text("/view-logs").unwrap();
+    assert!(shown.contains("\"b\""), "{shown}");
+}
+
+#[test]
 fn a_resumed_stream_repeats_its_position_and_says_when_it_has_caught_up() {
     let cluster = start();
     append(&cluster, &["a", "b"]);
     for route in STREAMS {
-        let text = text_until_caught_up(&cluster, route, Some("2"));
+        let text = text_until_caught_up(&cluster, &format!("{route}cursors=false"), Some("2"));
         let data = r#"{"next_index":3,"oldest_index":1}"#;
         assert_eq!(text, format!(": resumed\nid: 2\n\nevent: caught-up\ndata: {data}\n\n"));
     }
-    let newest = text_until_caught_up(&cluster, "/events?last=1", None);
+    let newest = text_until_caught_up(&cluster, "/events?last=1&cursors=false", None);
     assert!(newest.starts_with("id: 1\n\nid: 2\ndata: "), "{newest}");
 }
 

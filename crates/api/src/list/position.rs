@@ -96,24 +96,42 @@ impl ValuesService {
         confirms_end: bool,
         timeout: Duration,
     ) -> Result<Resumed, Problem> {
-        // A cursor from another history looks lost if this learner is merely behind it.
-        let is_behind_cursor = self.learner.list_state().is_ok_and(|list| {
-            list.cursor_to_verify(position).is_some_and(|cursor| cursor.next > list.end)
-        });
-        let linearizable = confirms_end || is_behind_cursor;
-        let newest = Reading { linearizable, after: Index::ZERO, from: None, limit: 1 };
-        let end = self.learner.plan(newest, timeout).await?.delivered.next();
-        let list = ListState { end, ..self.learner.list_state()? };
+        let mut list = self.current_list(confirms_end, timeout).await?;
+        // A cursor looks lost if this learner is merely behind it.
+        let is_behind_cursor = list.cursor_to_verify(position).is_some_and(|it| it.next > list.end);
+        if is_behind_cursor && !confirms_end {
+            list = self.current_list(true, timeout).await?;
+        }
         let digest = match list.cursor_to_verify(position) {
-            Some(cursor) => self.digest_before(&list, cursor.next, timeout).await?,
+            Some(cursor) => match self.digest_before(&list, cursor.next, timeout).await {
+                // A value that is damaged, or was just deleted, must not stop a reader after it.
+                Err(CallError::LogUnreadable(_) | CallError::Deleted { .. })
+                    if cursor.history == list.history =>
+                {
+                    0
+                }
+                digest => digest?,
+            },
             None => 0,
         };
         let next = list
-            .resume(position, linearizable, digest)
+            .resume(position, confirms_end || is_behind_cursor, digest)
             .map_err(|refusal| self.refusal_error(refusal, &list, position))?;
         let known_digest =
             if let Start::Cursor(cursor) = position.start { Some(cursor.last) } else { None };
         Ok(Resumed { next, list, reached_cut: false, known_digest })
+    }
+
+    /// Returns which values the learner has. If `linearizable` is set, a quorum first confirms that
+    /// it has all of them.
+    pub(super) async fn current_list(
+        &self,
+        linearizable: bool,
+        timeout: Duration,
+    ) -> Result<ListState, CallError> {
+        let newest = Reading { linearizable, after: Index::ZERO, from: None, limit: 1 };
+        let end = self.learner.plan(newest, timeout).await?.delivered.next();
+        Ok(ListState { end, ..self.learner.list_state()? })
     }
 
     /// Returns the cursor of the position where a reader begins.
@@ -176,8 +194,8 @@ impl ValuesService {
         let mut hint = format!("read from index {index} on, to get all values since the restore");
         if index > oldest {
             hint = format!(
-                "{hint}; if this reader has also missed an earlier restore \
-                 without --skip-to, read from index {oldest} on"
+                "{hint}; if this reader has also missed an earlier restore with --keep-indices, \
+                 or from a copy of the volumes, read from index {oldest} on"
             );
         }
         Problem::gone("The list was replaced")

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response};
-use paxosd_core::paxos::message::Reading;
 use paxosd_core::resume::{ListState, Position, Start};
 use paxosd_core::types::Index;
 use paxosd_http::body::{BodySender, JSON};
@@ -61,7 +60,7 @@ impl StreamOptions {
     pub(super) fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
         let query = Query::of(request.uri());
         Ok(Self {
-            has_cursors: query.flag("cursors", false)?,
+            has_cursors: query.flag("cursors", true)?,
             reports_caught_up: query.flag("caught_up", false)?,
             progress_ms: progress_ms(query)?,
         })
@@ -208,12 +207,6 @@ impl ValuesService {
         response
     }
 
-    /// Returns the index after the newest value, as confirmed by a quorum.
-    async fn quorum_confirmed_end_index(&self, timeout: Duration) -> Result<Index, Problem> {
-        let newest = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
-        Ok(self.learner.plan(newest, timeout).await?.delivered.next())
-    }
-
     /// Sends new values until the learner stops serving or is cut off, or the caller disconnects.
     /// Sends the event `caught-up` when it reaches the end of the list `catching_up`.
     async fn send_events(
@@ -299,7 +292,7 @@ impl ValuesService {
     async fn until_quorum_check_fails(&self) {
         loop {
             sleep(IDLE_QUORUM_CHECK_INTERVAL).await;
-            if self.quorum_confirmed_end_index(RUNNING_WATCH_QUORUM_TIMEOUT).await.is_err() {
+            if self.current_list(true, RUNNING_WATCH_QUORUM_TIMEOUT).await.is_err() {
                 return;
             }
         }

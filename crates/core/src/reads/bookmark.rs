@@ -1,8 +1,9 @@
 //! The position of a reader in the list of values. The API calls it the `cursor` of a page.
 //!
-//! After a restore, the same index may hold a different value. A reader that is limited to a prefix
-//! cannot detect this itself, because it may have no permission to read the value before its
-//! position. So the bookmark contains a digest of that write, and a learner checks the digest.
+//! If the list has gone back to an earlier state, the same index may hold a different value. A
+//! reader that is limited to a prefix cannot detect this itself, because it may have no permission
+//! to read the value before its position. So the bookmark contains a digest of that write, and a
+//! learner checks the digest.
 
 use std::fmt;
 use std::str::FromStr;

@@ -944,6 +944,8 @@ bugs! {
     ResumeInsideGap,
     /// A cursor from before a restore is used without a check.
     TrustOldCursor,
+    /// A cursor is checked only after a restore, and not after the volumes were put back.
+    TrustSameHistory,
     /// A learner appends a line of a stream before the line that precedes it.
     IgnorePreviousLine,
     /// A gateway sends several lines of a stream at once before format version 12.

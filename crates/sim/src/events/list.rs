@@ -106,13 +106,18 @@ impl List {
         "the log is repaired"
     }
 
-    /// Begins a new history from a backup that may lack the newest values.
-    pub(super) fn restore(&mut self, skips_indices: bool, rng: &mut SimRng) -> &'static str {
+    /// Goes back to an earlier state, and returns whether that has lost values.
+    pub(super) fn lose_newest(&mut self, rng: &mut SimRng) -> bool {
         if let Some(last) = self.random_index(rng).filter(|_| rng.random()) {
             self.end = last.next();
         }
-        let has_lost = !self.values.split_off(&self.end).is_empty();
         self.gaps.retain(|gap| gap.until <= self.end);
+        !self.values.split_off(&self.end).is_empty()
+    }
+
+    /// Begins a new history from a backup that may lack the newest values.
+    pub(super) fn restore(&mut self, skips_indices: bool, rng: &mut SimRng) -> &'static str {
+        let has_lost = self.lose_newest(rng);
         self.history += 1;
         if skips_indices {
             self.highest_end = self.highest_end.plus(100);

@@ -1,7 +1,7 @@
 //! A model of one learner's list, which tests the index of event names and the rule for resuming.
 //!
-//! The index and that rule are the real code. The list suffers retention, damage, crashes and
-//! restores, and every result is compared with a plain scan of the model.
+//! The index and that rule are the real code. The list suffers retention, damage, crashes,
+//! restores and rollbacks, and every result is compared with a plain scan of the model.
 //!
 //! - `list`: the values. `index`: the indexer, its files and its searches. `reader`: readers that
 //!   resume.
@@ -92,6 +92,13 @@ impl World {
             }
             95..97 => indexer.damage_file(rng),
             97..99 => indexer.restart(list),
+            _ if !self.skips_indices && rng.random() => {
+                // The files of the index go back with the volumes. Only a cursor can show the loss.
+                *indexer = Indexer::new(rng);
+                *with_indices = Reader::with_indices();
+                list.lose_newest(rng);
+                "the volumes are put back"
+            }
             _ => {
                 let kind = list.restore(self.skips_indices, rng);
                 indexer.restart(list);

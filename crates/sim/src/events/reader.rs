@@ -59,7 +59,10 @@ impl Reader {
         let is_overtaken = following < state.oldest;
         let refusal = match state.resume(&Position { start, earlier: None }, true, digest) {
             Ok(first) => {
-                assert!(!has_lost, "a reader is not told that a restore has lost its values");
+                // A rollback leaves no trace once retention has deleted the reader's last index.
+                let is_told = !has_lost || cursor.history == state.history && digest == 0;
+                let is_told = is_told && cursor.next <= state.end;
+                assert!(is_told, "a reader is not told that a restore has lost its values");
                 assert!(first == following && !is_overtaken, "a reader misses values");
                 return (first, "a reader resumes");
             }

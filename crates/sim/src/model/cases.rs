@@ -531,4 +531,5 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::AwaitLostIndex, play: events::first_seeds_hold },
     Case { bug: Bug::ResumeInsideGap, play: events::first_seeds_hold },
     Case { bug: Bug::TrustOldCursor, play: events::first_seeds_hold },
+    Case { bug: Bug::TrustSameHistory, play: events::first_seeds_hold },
 ];

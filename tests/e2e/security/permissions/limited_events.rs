@@ -37,7 +37,7 @@ fn a_reader_gets_the_events_of_a_guest_only_if_it_asks_for_all() {
         let mut stream = cluster.client(1).stream(&format!("/watch?from=1{query}"), None);
         stream.text_until(|text| text.contains("guests/own"))
     };
-    assert!(watched("").contains("event: omitted\ndata: {\"index\":2}\nid: 2\n\n"));
+    assert!(watched("").contains("event: omitted\ndata: {\"index\":2}\nid: 3-"));
     assert!(!watched("").contains("forged") && watched("&filter=all").contains("forged"));
 
     let printed = command(&cluster, "read --numbered").output().unwrap();
