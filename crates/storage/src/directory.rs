@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,8 +90,11 @@ impl Directory {
     ) -> Result<Self, DiskError> {
         let failed = || DiskError::io("create the directory", path);
         fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
-        // Values and keys may be secrets, so deny access to users outside the group.
-        DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed())?;
+        // Values and keys may be secrets, and a directory that existed before may have files that
+        // everybody can read. This fails for a mount point that belongs to another user.
+        let mode = path.metadata().map_err(failed())?.permissions().mode();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007)).ok();
         let lock = Arc::new(lock_exclusive(path)?);
         // An acceptor with a damaged journal switches to a replacement ("standby") identity. A
         // crash during that switch can leave no identity file, so finish the switch before reading

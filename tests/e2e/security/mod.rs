@@ -1,6 +1,7 @@
 //! TLS, tokens, users and their permissions.
 
 pub(crate) mod credentials;
+mod defaults;
 pub(crate) mod permissions;
 mod rollout;
 mod tls;

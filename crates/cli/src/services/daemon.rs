@@ -11,6 +11,7 @@ use paxosd_core::types::Role;
 use paxosd_node::member_table::with_stored_machine;
 use paxosd_node::{HugePages, StartOver, accepted_copy, telemetry};
 
+use super::files::make_new_files_private;
 use crate::args::RunArgs;
 use crate::connect::config::{config_file, named_machine_and_env};
 use crate::output::exit::{Exit, Failure};
@@ -29,6 +30,7 @@ pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     if let Some(parent) = args.parent {
         die_with_parent(parent)?;
     }
+    make_new_files_private();
     let huge_pages = HugePages::disable();
     let file = config_file(args.config.as_deref(), env);
     let config = load_file_or_copy(args, &file, env)?;

@@ -1,15 +1,21 @@
-//! Writes the files and directories that hold secrets, for `init` and `certs`.
+//! Writes the files and directories that hold secrets.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use paxosd_storage::replace_private;
+use rustix::fs::Mode;
 
 use crate::output::exit::Failure;
 
 /// The directory in which an installed machine keeps its configuration and secrets.
 pub(crate) const INSTALLED_CONFIG_DIR: &str = "/etc/paxosd";
+
+/// Denies other users access to all files and directories that this process creates from now on.
+pub(crate) fn make_new_files_private() {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+}
 
 /// Writes a file that only its owner may read. The file is replaced atomically, so a node that
 /// reads it concurrently sees either the old or the new text.

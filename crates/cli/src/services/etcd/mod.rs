@@ -48,6 +48,7 @@ use self::takeover::Takeover;
 use crate::args::RunArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
+use crate::services::files::make_new_files_private;
 use crate::services::join::JoiningMachine;
 use crate::services::{daemon, start};
 
@@ -58,6 +59,7 @@ const GENERATED_CONFIG_HEADER: &str =
 /// Runs the machine that `flags` describe until it is told to stop. With `--print-config`, only
 /// prints the configuration of that machine. With `--check`, only says whether it could take over.
 pub(crate) fn run(mut flags: Flags, env: &Env) -> Result<(), Failure> {
+    make_new_files_private();
     urls::replace_port_zero(&mut flags)?;
     let dir = DataDir::of(&flags)?.with_dir_from_env(env);
     container::prepare(&mut flags, &dir, env)?;
