@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::process::Command;
 
 use crate::Cluster;
 
@@ -22,4 +23,20 @@ fn data_is_private_also_in_a_directory_that_existed_before() {
             assert_eq!(entry.metadata().unwrap().mode() & 0o077, 0, "{entry:?}");
         }
     }
+}
+
+#[test]
+fn git_takes_no_key_and_no_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |program: &str, line: &str| {
+        let done = Command::new(program).args(line.split(' ')).current_dir(&dir).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stdout).unwrap()
+    };
+    run("git", "init --quiet");
+    run(env!("CARGO_BIN_EXE_paxosd"), "init 127.0.0.11");
+    run(env!("CARGO_BIN_EXE_paxosd"), "certs tls --config paxosd-cluster/admin/cluster.yaml");
+    let added = run("git", "add --all --dry-run");
+    assert!(added.contains("'tls/ca.crt'") && added.contains("machine1/cluster.yaml"), "{added}");
+    assert!(!added.contains(".key'") && !added.contains("/token'"), "{added}");
 }

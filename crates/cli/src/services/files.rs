@@ -36,3 +36,12 @@ pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Failure> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
 }
+
+/// Keeps the keys and tokens in and below `dir` out of Git, unless `dir` has its own rules.
+pub(crate) fn ignore_secrets_in_git(dir: &Path) -> Result<(), Failure> {
+    const IGNORE_FILE: &str = ".gitignore";
+    if dir.join(IGNORE_FILE).exists() {
+        return Ok(());
+    }
+    write_private_file(dir, IGNORE_FILE, "# Secrets of paxosd.\n*.key\n*.token\ntoken\n")
+}

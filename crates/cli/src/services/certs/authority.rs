@@ -1,7 +1,5 @@
 //! The CA in a directory, and the certificates that it signs.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -16,7 +14,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::{CA_FILE, CA_KEY_FILE, CA_VALIDITY_DAYS, DAY, read_pem_file};
 use crate::output::exit::{Exit, Failure};
-use crate::services::files::write_private_file;
+use crate::services::files::{create_private_dir, ignore_secrets_in_git, write_private_file};
 
 /// Writes a new key and a certificate with the common name `name`.
 pub(super) fn issue_certificate(
@@ -46,11 +44,8 @@ pub(crate) fn load_or_create_ca(
     dir: &Path,
     cluster: &str,
 ) -> Result<Issuer<'static, KeyPair>, Failure> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
+    create_private_dir(dir)?;
+    ignore_secrets_in_git(dir)?;
     if !has_ca_files(dir) {
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name(&format!("paxosd CA of {cluster}"));

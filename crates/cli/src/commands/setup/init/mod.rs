@@ -211,6 +211,7 @@ fn create_admin_dir(dir: &Path, admin: &Path) -> Result<(), Failure> {
             .hint("name another directory with --dir, or add machines to its cluster with --add"));
     }
     create_private_dir(admin)?;
+    files::ignore_secrets_in_git(dir)?;
     let secret = token::generate_secret();
     let rights = [Permission::Read, Permission::Write, Permission::Administer];
     // Create the file first, so that it is private. Its copies on the machines inherit that.
