@@ -78,7 +78,7 @@ fn the_port_of_the_client_serves_the_other_roles_with_their_rights() {
     let mut site = Site::new();
     site.ok("init 127.0.0.11");
     let line = "token team --may read --prefix a/ --file paxosd-cluster/machine1/tokens.yaml";
-    let team = format!("export PAXOSD_TOKEN={}", site.ok(line).trim());
+    let team = format!("export PAXOSD_TOKEN_FILE= PAXOSD_TOKEN={}", site.ok(line).trim());
     site.start(&["machine1"]);
     site.wait_for("why", "All is well.");
     site.ok("send hello --timeout-ms 60000");

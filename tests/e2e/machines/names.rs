@@ -74,9 +74,11 @@ fn a_command_that_can_read_the_key_of_a_machine_needs_no_token() {
     site.wait_for("why", "All is well.");
     let status = |before: &str| text(&site.run_after(before, "status"));
     assert!(status("unset PAXOSD_TOKEN_FILE; cd machine1").contains("1 of 1 machines healthy"));
-    for before in ["unset PAXOSD_TOKEN_FILE", "export PAXOSD_TOKEN=wrong; cd machine1"] {
-        assert!(status(before).contains("needs a valid token"), "{before}");
+    for before in ["true", "export PAXOSD_TOKEN=wrong; cd machine1"] {
+        let said = status(&format!("unset PAXOSD_TOKEN_FILE; {before}"));
+        assert!(said.contains("needs a valid token"), "{before}");
     }
+    assert!(status("export PAXOSD_TOKEN=other").contains("have different tokens"));
 }
 
 #[test]

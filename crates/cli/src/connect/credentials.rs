@@ -17,30 +17,43 @@ const PAXOSD_CERT_FILE: &str = "PAXOSD_CERT_FILE";
 const PAXOSD_KEY_FILE: &str = "PAXOSD_KEY_FILE";
 pub(crate) const PAXOSD_CA_FILE: &str = "PAXOSD_CA_FILE";
 
-/// Returns the token that this process presents: `PAXOSD_TOKEN`, or else the content of
-/// `PAXOSD_TOKEN_FILE`. There is no option for the token, because other users of the machine can
-/// read command lines.
+/// Returns the token that this process presents: `PAXOSD_TOKEN`, or the content of
+/// `PAXOSD_TOKEN_FILE`, which must not differ. There is no option for the token, because other
+/// users of the machine can read command lines.
 ///
 /// Without a token or a client certificate, this process presents the secret key with which nodes
 /// authenticate, if this user may read it. That lets commands work on a node's machine and in its
 /// container. The key is used only with a `config`, so it is never sent to an arbitrary URL.
 pub(crate) fn load_bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, Failure> {
-    let (source, token) = if let Some(token) = variable(env, PAXOSD_TOKEN) {
-        (PAXOSD_TOKEN, token.to_owned())
-    } else if let Some(file) = variable(env, PAXOSD_TOKEN_FILE) {
+    let in_file = variable(env, PAXOSD_TOKEN_FILE).map(|file| {
         let text = NamedFile::new(PAXOSD_TOKEN_FILE, file, None).text();
-        let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
-        (PAXOSD_TOKEN_FILE, text.trim().to_owned())
-    } else {
-        let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
-        return Ok(config.and_then(read_node_key).unwrap_or_default().checking_users(true));
+        text.map_err(|error| Failure::new(Exit::Error, error))
+    });
+    let in_file = in_file.transpose()?;
+    let (source, token) = match (variable(env, PAXOSD_TOKEN), in_file.as_deref().map(str::trim)) {
+        (Some(token), Some(in_file)) if token != in_file => {
+            let message = format!("{PAXOSD_TOKEN} and {PAXOSD_TOKEN_FILE} have different tokens");
+            let hint = "unset the one that you do not mean, or set it to an empty value";
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
+        }
+        (Some(token), _) => (PAXOSD_TOKEN, token),
+        (None, Some(token)) => (PAXOSD_TOKEN_FILE, token),
+        (None, None) => {
+            let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
+            return Ok(config.and_then(read_node_key).unwrap_or_default().checking_users(true));
+        }
     };
     let is_one_word = !token.is_empty() && !token.contains(char::is_whitespace);
-    let bearer = Bearer::token(&token).filter(|_| is_one_word);
+    let bearer = Bearer::token(token).filter(|_| is_one_word);
     bearer.map(|it| it.checking_users(true)).ok_or_else(|| {
         Failure::new(Exit::Usage, format!("{source} does not have a token"))
             .hint("a token is one word, as `paxosd token` prints it")
     })
+}
+
+/// Returns whether `env` gives a token, directly or in a file.
+pub(crate) fn has_token(env: &Env) -> bool {
+    [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|name| variable(env, name).is_some())
 }
 
 /// Returns the TLS settings for calls to the nodes.
@@ -94,9 +107,7 @@ fn with_machine_certificate(
     trusted: &Certificates,
     env: &Env,
 ) -> Option<Arc<Certificates>> {
-    let has_token =
-        [PAXOSD_TOKEN, PAXOSD_TOKEN_FILE].iter().any(|name| variable(env, name).is_some());
-    config.machines.iter().filter(|_| !has_token).find_map(|machine| {
+    config.machines.iter().filter(|_| !has_token(env)).find_map(|machine| {
         let [chain, key] = [&config.tls.certificate_file, &config.tls.key_file]
             .map(|path| NamedFile::new("", &path.replace("{machine}", &machine.name), None));
         showing(trusted, &chain, &key).ok()
@@ -138,8 +149,10 @@ mod tests {
         };
         assert_eq!(header_with(&[]).unwrap(), "");
         assert_eq!(header_with(&[(PAXOSD_TOKEN_FILE, &file)]).unwrap(), "Bearer in-the-file");
-        let both = [(PAXOSD_TOKEN_FILE, file.as_str()), (PAXOSD_TOKEN, "a")];
-        assert_eq!(header_with(&both).unwrap(), "Bearer a");
+        let with_file = |token| header_with(&[(PAXOSD_TOKEN_FILE, &file), (PAXOSD_TOKEN, token)]);
+        assert_eq!(with_file("a").unwrap_err().exit, Exit::Usage);
+        assert_eq!(with_file("in-the-file").unwrap(), "Bearer in-the-file");
+        assert_eq!(with_file("").unwrap(), "Bearer in-the-file");
         assert_eq!(header_with(&[(PAXOSD_TOKEN_FILE, "/no/such")]).unwrap_err().exit, Exit::Error);
         assert_eq!(header_with(&[(PAXOSD_TOKEN, "a b")]).unwrap_err().exit, Exit::Usage);
         // With access to the key of the nodes, no token is needed. A token still takes precedence.

@@ -21,7 +21,7 @@ use paxosd_storage::directory_of;
 
 pub(crate) use self::sync::update_admin_file;
 use crate::connect::client::http_client_for_cluster;
-use crate::connect::credentials::PAXOSD_TOKEN_FILE;
+use crate::connect::credentials::{PAXOSD_TOKEN_FILE, has_token};
 use crate::output::exit::Failure;
 
 pub(crate) const CONFIG_FILE: &str = "cluster.yaml";
@@ -86,10 +86,11 @@ impl InitDir {
     /// the one in `admin`. It trusts only the CA in `admin`, so it cannot reach another cluster by
     /// mistake.
     pub(crate) fn client(&self, config: &Config, env: &Env) -> Result<HttpClient, Failure> {
+        let has_token = has_token(env);
         let mut env = env.clone();
         for (name, file) in ADMIN_ENV_FILES {
             let name = format!("PAXOSD_{name}");
-            if name != PAXOSD_TOKEN_FILE || !env.contains_key(&name) {
+            if name != PAXOSD_TOKEN_FILE || !has_token {
                 env.insert(name, self.admin_file(file).display().to_string());
             }
         }
