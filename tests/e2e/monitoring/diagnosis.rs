@@ -155,7 +155,8 @@ fn a_cut_link_to_the_leader() -> Stage {
 
 fn a_refused_file_of_tokens() -> Stage {
     let stage = Stage::start(ask_for_tokens);
-    fs::write(&stage.cluster.config.api.tokens_file, "- {name: a}\n").unwrap();
+    let file = &stage.cluster.config.api.tokens_file;
+    fs::write(file, fs::read_to_string(file).unwrap() + "- {name: a}\n").unwrap();
     stage
 }
 

@@ -194,7 +194,7 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
     cluster.wait_serving();
     assert_eq!(cluster.values("learner1"), [json!(1)]);
 
-    fs::write(&tokens, "- {name: half").unwrap();
+    fs::write(&tokens, fs::read_to_string(&tokens).unwrap() + "- {name: half").unwrap();
     cluster.wait_logged(
         "client1",
         "the tokens, keys and certificates stay as they were: api.tokens_file",
@@ -205,4 +205,22 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
         (status(port, "POST", "/send", WRITER) == 401).then_some(())
     });
     assert_eq!(status(port, "POST", "/send", TOKEN), 403);
+}
+
+#[test]
+fn a_removed_token_stops_working_although_the_file_has_a_mistake() {
+    without_tls("this test has its own tokens");
+    let cluster = crate::keys::commands::start_with(ask_for_tokens);
+    let port = cluster.node("client1").api_port;
+    let file = &cluster.config.api.tokens_file;
+    let valid = fs::read_to_string(file).unwrap();
+    let replace = |text: &str, expected| {
+        fs::write(file, text).unwrap();
+        let is_followed = || status(port, "POST", "/send", WRITER) == expected;
+        cluster.poll("client1 follows the file", || is_followed().then_some(()));
+        assert_eq!(status(port, "GET", "/read", READER), 200);
+    };
+    let removed = valid.replace("- {name: \"writer\"", "# - {name: \"writer\"");
+    replace(&removed.replace("[read]", "[raed]"), 401);
+    replace(&valid, 200);
 }

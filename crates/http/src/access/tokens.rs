@@ -155,6 +155,22 @@ impl Tokens {
         removed.map(|name| (&**name, "remove")).chain(others)
     }
 
+    /// Returns these tokens without the callers that `text` no longer mentions. `text` is a token
+    /// file that cannot be parsed, so only its words count, apart from comments.
+    #[must_use]
+    pub fn mentioned_in(&self, text: &str) -> Self {
+        let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(code, _)| code));
+        let words: BTreeSet<&str> = lines.flat_map(words_of).collect();
+        let hashes: BTreeSet<Hash> = words.iter().copied().filter_map(hash_from_hex).collect();
+        let mut kept = self.clone();
+        kept.by_token.retain(|(hash, _)| hashes.contains(hash));
+        kept.by_common_name.retain(|name, _| words_of(name).all(|word| words.contains(word)));
+        let accounts = kept.by_token.iter().map(|(_, it)| it).chain(kept.by_common_name.values());
+        let names: BTreeSet<Arc<str>> = accounts.map(|account| account.name.clone()).collect();
+        kept.entry_hashes.retain(|name, _| names.contains(name.as_str()));
+        kept
+    }
+
     /// Returns the names of all callers.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.entry_hashes.keys().map(String::as_str)
@@ -327,6 +343,11 @@ fn deserialize_null_as_empty_list<'de, D: Deserializer<'de>>(
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&name.len())
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.@".contains(letter))
+}
+
+/// Splits `text` at spaces and at the punctuation of YAML.
+fn words_of(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|character: char| character.is_whitespace() || "{}[],:\"'#".contains(character))
 }
 
 fn hash_from_hex(text: &str) -> Option<Hash> {

@@ -305,12 +305,7 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
                 continue;
             }
             Ok(Ok(mut found)) => {
-                let none = Tokens::default();
-                let [old, new] =
-                    [&*in_use, &found.guard].map(|guard| guard.tokens.as_ref().unwrap_or(&none));
-                for (name, how) in new.changes_since(old) {
-                    audit::log_permissions_changed(name, how);
-                }
+                audit_token_changes(in_use.tokens.as_ref(), found.guard.tokens.as_ref());
                 found.guard.unlisted = unlisted;
                 last_error = None;
                 logged_error = None;
@@ -324,7 +319,11 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             Ok(Err(why)) => {
                 // Log an error only when two reads in a row find it, because the files may be in
                 // the middle of being written.
-                if last_error.as_ref() == Some(&why) && logged_error.as_ref() != Some(&why) {
+                let is_settled = last_error.as_ref() == Some(&why);
+                if is_settled {
+                    suspend_unlisted_tokens(shared).await;
+                }
+                if is_settled && logged_error.as_ref() != Some(&why) {
                     warn!("the tokens, keys and certificates stay as they were: {why}");
                     shared.ring.note("access-invalid", None, why.clone());
                     logged_error = Some(why.clone());
@@ -356,6 +355,29 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             Ok(()) = admitted.changed() => {}
             () = until_users_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
         }
+    }
+}
+
+/// Stops accepting the tokens that the token file no longer has, while the node refuses its files.
+/// Otherwise a mistake elsewhere would keep a removed token valid.
+async fn suspend_unlisted_tokens(shared: &Shared) {
+    let Some(file) = NamedFile::tokens(&shared.config()) else { return };
+    let Ok(Ok(text)) = tokio::task::spawn_blocking(move || file.text()).await else { return };
+    shared.access.guard.send_if_modified(|guard| {
+        let kept = guard.tokens.as_ref().map(|tokens| tokens.mentioned_in(&text));
+        let is_changed = kept != guard.tokens;
+        if is_changed {
+            audit_token_changes(guard.tokens.as_ref(), kept.as_ref());
+            Arc::make_mut(guard).tokens = kept;
+        }
+        is_changed
+    });
+}
+
+fn audit_token_changes(old: Option<&Tokens>, new: Option<&Tokens>) {
+    let none = Tokens::default();
+    for (name, how) in new.unwrap_or(&none).changes_since(old.unwrap_or(&none)) {
+        audit::log_permissions_changed(name, how);
     }
 }
 
