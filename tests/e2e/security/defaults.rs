@@ -4,6 +4,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::process::Command;
 
+use paxosd::config::TlsMode;
+use testkit::config::write_config;
+use testkit::secured::{settings, without_tls};
+
+use super::credentials::write_chain;
 use crate::Cluster;
 
 #[test]
@@ -39,4 +44,21 @@ fn git_takes_no_key_and_no_token() {
     let added = run("git", "add --all --dry-run");
     assert!(added.contains("'tls/ca.crt'") && added.contains("machine1/cluster.yaml"), "{added}");
     assert!(!added.contains(".key'") && !added.contains("/token'"), "{added}");
+}
+
+#[test]
+fn an_expired_certificate_replaces_no_valid_one_and_the_ca_of_callers_is_watched() {
+    without_tls("this test has its own certificates");
+    let mut cluster = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+    let [dir, callers] = ["tls", "callers"].map(|name| cluster.data_dir().join(name));
+    write_chain(&cluster, &dir, [900, 900, 300]);
+    write_chain(&cluster, &callers, [-1, 900, 300]);
+    cluster.config.tls = settings(&dir, TlsMode::Optional);
+    cluster.config.tls.client_ca_file = callers.join("ca.crt").display().to_string();
+    write_config(&cluster.config, &cluster.config_file());
+    cluster.start_node("client1");
+    cluster.wait_logged("client1", "CA certificate \"CN=root\" of this node has expired");
+
+    write_chain(&cluster, &dir, [900, 900, -1]);
+    cluster.wait_logged("client1", "the certificate has expired, and the one in use is valid");
 }

@@ -66,18 +66,35 @@ impl Renewal {
         let authorities = decode_pem(authorities);
         let chain = parse_der(&chain);
         let authorities = parse_der(&authorities);
-        let renewals =
-            issuer_path(&chain, &authorities).into_iter().map(|(certificate, position)| {
-                let validity = certificate.validity();
-                let [from_s, at_s] = [validity.not_before, validity.not_after]
-                    .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
-                let due_for_s = (at_s.saturating_sub(from_s) / RENEWAL_LIFETIME_DIVISOR)
-                    .min(RENEWAL_WINDOW_DAYS_MAX * SECONDS_PER_DAY);
-                Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
-            });
+        let path = issuer_path(&chain, &authorities).into_iter();
+        let renewals = path.map(|(certificate, position)| Self::of(certificate, position));
         // Put issuers first: of two certificates with the same expiry, the issuer must be replaced
         // first.
         renewals.rev().collect()
+    }
+
+    /// Returns the renewal time of each CA in the PEM text `authorities`. A CA that was renewed
+    /// with its old key counts once.
+    pub(super) fn of_authorities(authorities: &str) -> Vec<Self> {
+        let authorities = decode_pem(authorities);
+        let authorities = parse_der(&authorities);
+        let is_renewed = |ca: &X509Certificate<'_>| {
+            authorities.iter().any(|other| {
+                other.public_key().raw == ca.public_key().raw
+                    && other.validity().not_after > ca.validity().not_after
+            })
+        };
+        let current = authorities.iter().filter(|ca| !is_renewed(ca));
+        current.map(|ca| Self::of(ca, Position::Ca(ca.subject().to_string()))).collect()
+    }
+
+    fn of(certificate: &X509Certificate<'_>, position: Position) -> Self {
+        let validity = certificate.validity();
+        let [from_s, at_s] = [validity.not_before, validity.not_after]
+            .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
+        let due_for_s = (at_s.saturating_sub(from_s) / RENEWAL_LIFETIME_DIVISOR)
+            .min(RENEWAL_WINDOW_DAYS_MAX * SECONDS_PER_DAY);
+        Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
     }
 
     /// Returns the earliest expiry among the `renewals` that are due now.
@@ -145,7 +162,8 @@ impl Position {
             Self::Ca(_) => {
                 "replace the CA with `paxosd certs DIR --new-ca`, which leads through the steps; \
                  or add your own new CA to tls.ca_file on all machines and for all callers, and \
-                 then replace the certificates of the nodes"
+                 then replace the certificates of the nodes. If it is a CA of callers, replace or \
+                 remove it in the file of their CAs"
             }
         }
     }
@@ -190,9 +208,12 @@ pub(super) fn issuer_path<'a, 'c>(
         let intermediate =
             issuer_in(&mut rest.iter().filter(|candidate| !has_signed(candidate, candidate)));
         let next = match (intermediate, issuer_in(&mut authorities.iter())) {
+            // A trusted root ends the path, even if the chain has a cross-signed copy of it.
+            (_, Some(issuer)) if intermediate.is_none() || has_signed(issuer, issuer) => {
+                (issuer, Position::Ca(issuer.subject().to_string()))
+            }
             (Some(issuer), _) => (issuer, Position::Intermediate(issuer.subject().to_string())),
-            (None, Some(issuer)) => (issuer, Position::Ca(issuer.subject().to_string())),
-            (None, None) => break,
+            (None, _) => break,
         };
         last = next.0;
         issuer_path.push(next);
@@ -280,6 +301,18 @@ mod tests {
         let (own, _) = issue_for(7, "node", 6, Some(&signer));
         let renewals = Renewal::all(&own, &ca);
         assert_eq!(Renewal::due(&renewals).unwrap().position, Position::Ca("CN=root".to_owned()));
+    }
+
+    #[test]
+    fn a_cross_signed_copy_of_a_trusted_root_does_not_count() {
+        let (root, signer) = issue("root", 900, None);
+        let (own, _) = issue("node", 300, Some(&signer));
+        let (_, former) = issue("former", 5, None);
+        let mut copy = CertificateParams::default();
+        copy.distinguished_name.push(DnType::CommonName, "root");
+        copy.not_after = SystemTime::now().into();
+        let copy = copy.signed_by(signer.key(), &former).unwrap().pem();
+        assert_eq!(Expiry::of(&format!("{own}{copy}"), &root).unwrap().position, Position::Own);
     }
 
     fn issue(name: &str, days: u64, by: Option<&Signer>) -> (String, Signer) {

@@ -146,7 +146,7 @@ struct NodeTls {
     server_config: Arc<ServerConfig>,
     /// The certificate that this process presents.
     own: Certificate,
-    /// When each certificate of this process's chain should be replaced.
+    /// When each certificate of this process's chain, and each CA of callers, should be replaced.
     renewals: Vec<Renewal>,
     /// Verifies the certificates of the nodes that this node calls.
     server_verifier: Arc<dyn ServerCertVerifier>,
@@ -244,7 +244,9 @@ impl Certificates {
             if skips_client_auth { Arc::new(NoClientAuth) } else { client_cas.verifier.clone() };
         let server = build_server_config(provider, verifier, chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
-        let renewals = Renewal::all(certificate, &pem.authorities);
+        let mut renewals = Renewal::all(certificate, &pem.authorities);
+        let callers = pem.client_authorities.as_deref().map_or_default(Renewal::of_authorities);
+        renewals.extend(callers);
         let node = Some(NodeTls {
             server_config: server,
             own,
@@ -392,7 +394,19 @@ impl Certificates {
         self.renewals().iter().map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
-    /// Returns when each certificate of this node's chain should be replaced.
+    /// Says why others cannot use this node's chain right now, if its dates are the reason.
+    #[must_use]
+    pub fn validity_fault(&self) -> Option<String> {
+        let (chain, _) = self.pem.own.as_ref()?;
+        if is_not_valid_yet(chain) {
+            return Some("the certificate is not valid yet".to_owned());
+        }
+        let expiry = Expiry::of(chain, &self.pem.authorities).filter(Expiry::is_over)?;
+        Some(format!("the {} has expired", expiry.position))
+    }
+
+    /// Returns when each certificate of this node's chain, and each CA of callers, should be
+    /// replaced.
     pub fn renewals(&self) -> &[Renewal] {
         self.node_tls.as_ref().map_or(&[], |node| &node.renewals)
     }

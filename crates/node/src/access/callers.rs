@@ -42,9 +42,10 @@ pub(super) fn read_certificates(
 ) -> Result<Option<Arc<Certificates>>, String> {
     let Some(files) = tls_files(config, node) else { return Ok(None) };
     let pem = Pem { mode: TlsMode::Required, ..files.read_pem(config, true)? };
-    if let Some(known) = known.filter(|known| *known.pem() == pem) {
-        return Ok(Some(known));
+    if known.as_ref().is_some_and(|known| *known.pem() == pem) {
+        return Ok(known);
     }
     let read = Certificates::read_for_callers(pem.clone(), &config.tls.cipher_suites);
-    Ok(Some(Arc::new(read.map_err(|error| files.explain_tls_error(&pem, &error))?)))
+    let read = read.map_err(|error| files.explain_tls_error(&pem, &error))?;
+    files.check_replacement(known.as_deref(), read)
 }

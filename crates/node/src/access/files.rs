@@ -162,6 +162,21 @@ impl TlsFiles {
         Ok(Pem { mode, authorities: self.authorities.text()?, client_authorities, own })
     }
 
+    /// Returns the `new` certificates, unless they would replace valid ones by some that have
+    /// expired or are not valid yet.
+    pub(super) fn check_replacement(
+        &self,
+        in_use: Option<&Certificates>,
+        new: Certificates,
+    ) -> Result<Option<Arc<Certificates>>, String> {
+        match new.validity_fault() {
+            Some(why) if in_use.is_some_and(|it| it.validity_fault().is_none()) => {
+                Err(self.chain.error_message(&format!("{why}, and the one in use is valid")))
+            }
+            Some(_) | None => Ok(Some(Arc::new(new))),
+        }
+    }
+
     /// Turns `error`, with which the TLS library rejected `pem`, into a message that names the
     /// faulty file and the cause.
     pub(super) fn explain_tls_error(&self, pem: &Pem, error: &TlsError) -> String {
@@ -337,12 +352,12 @@ pub(super) fn read_node_certificates(
         return Ok(None);
     };
     let pem = files.read_pem(config, node.is_some())?;
-    if let Some(known) = known.filter(|known| *known.pem() == pem) {
-        return Ok(Some(known));
+    if known.as_ref().is_some_and(|known| *known.pem() == pem) {
+        return Ok(known);
     }
     let certificates = parse_and_check(config, node, pem.clone())
         .map_err(|error| files.explain_tls_error(&pem, &error))?;
-    Ok(Some(Arc::new(certificates)))
+    files.check_replacement(known.as_deref(), certificates)
 }
 
 /// Parses `pem`, and checks that its certificate is valid for `node`.
