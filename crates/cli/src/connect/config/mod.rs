@@ -57,23 +57,15 @@ fn file_from_flag_or_env(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
     flag.map(Path::to_path_buf).or_else(|| variable(env, PAXOSD_CONFIG).map(PathBuf::from))
 }
 
-/// Loads the configuration on which `paxosd dev` bases its cluster, and returns it with its path.
-/// It is `flag`, else `PAXOSD_CONFIG`, else config/cluster.yaml, else the built-in configuration,
-/// which has no path.
-pub(crate) fn load_dev_base_config(
-    flag: Option<&Path>,
-    env: &Env,
-) -> Result<(Config, Option<PathBuf>), Failure> {
+/// Loads the configuration on which `paxosd dev` bases its cluster. It is `flag`, else
+/// `PAXOSD_CONFIG`, else config/cluster.yaml, else the built-in configuration.
+pub(crate) fn load_dev_base_config(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let file = file_from_flag_or_env(flag, env).unwrap_or_else(|| DEFAULT_CONFIG_FILE.into());
     if file_from_flag_or_env(flag, env).is_some() || file.exists() {
-        return Ok((Config::load(&file, env)?, Some(file)));
+        return Ok(Config::load(&file, env)?);
     }
-    let built_in = Config::parse(
-        format!("{DEFAULT_CONFIG_FILE} (built in)"),
-        BUILT_IN_CONFIG.to_owned(),
-        env,
-    )?;
-    Ok((built_in, None))
+    let name = format!("{DEFAULT_CONFIG_FILE} (built in)");
+    Ok(Config::parse(name, BUILT_IN_CONFIG.to_owned(), env)?)
 }
 
 /// Returns the configuration that `paxosd dev` derives from the built-in one.

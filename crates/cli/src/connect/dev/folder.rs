@@ -5,7 +5,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use paxosd_config::Config;
+use paxosd_config::{Config, Env};
 use serde_yaml::Value;
 
 use crate::args::DEFAULT_DEV_DATA_DIR;
@@ -29,18 +29,11 @@ const LOG_TAIL_LINES: usize = 5;
 /// How much of the end of a log is searched for its last lines, in bytes.
 const LOG_TAIL_BYTES: u64 = 8 << 10;
 
-/// Returns the comment at the top of the generated configuration. `file` is the configuration's
-/// source, or `None` for the built-in one.
-fn config_header(file: Option<&Path>) -> String {
-    let keep = match file {
-        Some(file) => format!("make it in {} too", file.display()),
-        None => "start `paxosd dev` with a file of your own (--config)".to_owned(),
-    };
-    format!(
-        "# The nodes of this local cluster read this file, and follow its changes while they run.\n\
-         # `paxosd dev` writes it anew at each start. To keep a change,\n# {keep}.\n"
-    )
-}
+/// The comment at the top of the generated configuration.
+const CONFIG_HEADER: &str = "\
+# The nodes of this local cluster read this file, and follow its changes while they run.
+# Once you have edited it, `paxosd dev` keeps it. Delete it to have it written anew.
+";
 
 /// Checks that no node of `config` has the name of a directory that `paxosd dev` uses itself.
 pub(crate) fn check_no_reserved_node_names(config: &Config) -> Result<(), Failure> {
@@ -61,6 +54,7 @@ pub(crate) fn check_no_reserved_node_names(config: &Config) -> Result<(), Failur
 /// DIR/run/NAME.pid         its process id
 /// DIR/run/dev.pid          the process id of `paxosd dev`, which locks this file
 /// DIR/run/dev.sock         the socket for commands from other terminals
+/// DIR/run/generated.yaml   the configuration before the user's edits
 /// ```
 #[derive(Debug, Clone)]
 pub(crate) struct DevFolder {
@@ -192,11 +186,52 @@ impl DevFolder {
         Err(Failure::new(Exit::Error, message))
     }
 
-    /// Writes the configuration that the nodes read. `file` is its source, or `None` for the
-    /// built-in configuration.
-    pub(crate) fn write_config(&self, config: &Config, file: Option<&Path>) -> Result<(), Failure> {
+    /// Returns the configuration that the nodes read, if the user has edited it. `generated` is the
+    /// one that they would get otherwise.
+    ///
+    /// # Errors
+    /// When the edited file is invalid, or `generated` has changed too since the edit.
+    pub(crate) fn edited_config(&self, generated: &Config) -> Result<Option<Config>, Failure> {
         let path = self.config_file();
+        if !path.exists() {
+            return Ok(None);
+        }
+        let hint = format!("delete {} to have it written anew, without your edits", path.display());
+        let load = |path: &Path| Config::load(path, &Env::new());
+        let live = load(&path).map_err(|errors| Failure::from(errors).hint(&hint))?;
+        let new_text = self.text_of(generated)?;
+        let live_text = self.text_of(&live)?;
+        let old_text =
+            load(&self.generated_file()).map_or(Ok(String::new()), |it| self.text_of(&it))?;
+        if live_text == old_text || live_text == new_text {
+            return Ok(None);
+        }
+        if old_text != new_text {
+            let message = format!(
+                "{} was edited, and the file or the options from which it was written have changed",
+                path.display()
+            );
+            return Err(Failure::new(Exit::Refused, message).hint(hint));
+        }
+        Ok(Some(live))
+    }
+
+    /// Writes the configuration that the nodes read, and a copy that shows later edits.
+    pub(crate) fn write_config(&self, config: &Config) -> Result<(), Failure> {
+        let text = CONFIG_HEADER.to_owned() + &self.text_of(config)?;
+        [self.config_file(), self.generated_file()].iter().try_for_each(|path| {
+            fs::write(path, &text)
+                .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
+        })
+    }
+
+    fn generated_file(&self) -> PathBuf {
+        self.run_dir().join("generated.yaml")
+    }
+
+    fn text_of(&self, config: &Config) -> Result<String, Failure> {
         let unwritable = |error: serde_yaml::Error| {
+            let path = self.config_file();
             Failure::new(Exit::Error, format!("cannot write {}: {error}", path.display()))
         };
         let mut document = serde_yaml::to_value(config).map_err(unwritable)?;
@@ -204,9 +239,7 @@ impl DevFolder {
             // Leave out unset settings, because the nodes reject a key with a null value.
             settings.retain(|_, value| !value.is_null());
         }
-        let text = serde_yaml::to_string(&document).map_err(unwritable)?;
-        fs::write(&path, config_header(file) + &text)
-            .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
+        serde_yaml::to_string(&document).map_err(unwritable)
     }
 
     /// Returns the last lines that the log of `node` has after the byte offset `start`. The result

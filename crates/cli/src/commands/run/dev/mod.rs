@@ -92,14 +92,28 @@ fn send_control_command(order: &Order, folder: &DevFolder) -> Result<(), Failure
 
 /// Starts the cluster, and supervises it until a signal or a command stops it.
 fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failure> {
-    let (base, file) = load_dev_base_config(args.config.as_deref(), env)?;
+    let base = load_dev_base_config(args.config.as_deref(), env)?;
     let mut config = local_config_for_folder(&base, &folder)?;
-    let processes = process::group_nodes_into_processes(&base, &config);
-    let names = selected_processes(&config, &processes, &args.nodes)?;
+    let mut processes = process::group_nodes_into_processes(&base, &config);
     let claim = folder.create_and_lock()?;
+    let tls_dir = folder.dir().join(folder::TLS_DIR);
     if args.tls {
-        config.tls = certs::issue_for_dev_cluster(&folder.dir().join(folder::TLS_DIR), &config)?;
+        config.tls = certs::issue_for_dev_cluster(&tls_dir, &config)?;
     }
+    let edited = folder.edited_config(&config)?;
+    let is_edited = edited.is_some();
+    if let Some(edited) = edited {
+        let file = folder.config_file();
+        output::print_to_stderr(&format!("keeping the edits in {}", file.display()));
+        config = edited;
+        certs::issue_for_added_dev_nodes(&tls_dir, &config)?;
+        for process in &mut processes {
+            process.nodes.retain(|node| config.named(&node.name).is_some());
+        }
+        processes.retain(|process| !process.nodes.is_empty());
+        process::update_from_config(&mut processes, &config);
+    }
+    let names = selected_processes(&config, &processes, &args.nodes)?;
     let client = client_with_node_credentials(&config)?;
     let started = Instant::now();
     loop {
@@ -119,7 +133,9 @@ fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failu
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    folder.write_config(&config, file.as_deref())?;
+    if !is_edited {
+        folder.write_config(&config)?;
+    }
     // The nodes must be spawned on this thread, because the kernel kills them when the thread that
     // spawned them exits.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -212,7 +228,7 @@ mod tests {
         base.journal.max_bytes = 1 << 30;
         let config = local_config_for_folder(&base, &folder).unwrap();
         let claim = folder.create_and_lock().unwrap();
-        folder.write_config(&config, None).unwrap();
+        folder.write_config(&config).unwrap();
         let read = Config::load(&folder.config_file(), &Env::new()).unwrap();
         assert_eq!(read.nodes, config.nodes);
         assert_eq!(read.journal, config.journal);
@@ -220,6 +236,26 @@ mod tests {
         assert!(read.name.is_none() && read.api.protocol_calls);
         assert_eq!(read.identify(Some("client1"), &Env::new()).unwrap().api_port, 6001);
         drop(claim);
+    }
+
+    #[test]
+    fn an_edited_file_is_kept_or_stops_the_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DevFolder::at(dir.path()).unwrap();
+        let config = local_config_for_folder(&built_in_dev_config().unwrap(), &folder).unwrap();
+        let mut changed = config.clone();
+        changed.journal.max_bytes = 1 << 30;
+        let _claim = folder.create_and_lock().unwrap();
+        folder.write_config(&config).unwrap();
+        for generated in [&config, &changed] {
+            assert!(folder.edited_config(generated).unwrap().is_none());
+        }
+
+        let text = std::fs::read_to_string(folder.config_file()).unwrap();
+        let text = text.replace("protocol_calls: true", "protocol_calls: false");
+        std::fs::write(folder.config_file(), text).unwrap();
+        assert!(!folder.edited_config(&config).unwrap().unwrap().api.protocol_calls);
+        assert_eq!(folder.edited_config(&changed).unwrap_err().exit, Exit::Refused);
     }
 
     #[test]
