@@ -1,5 +1,6 @@
-# Makes a backup every night, and keeps the newest one on a volume of its own. A backup that fails
-# leaves the one before it. Copy the file to another place too: the volume may be lost with the rest.
+# Makes a backup every night on a volume of its own, and keeps as many as fit, up to seven. The
+# newest is paxosd.backup. The last backup of a previous cluster is never deleted, and the log of
+# each Job names it. Copy the files to another place too: the volume may be lost with the rest.
 
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -48,7 +49,7 @@ spec:
             - name: paxosd
               image: paxos-node:latest
               imagePullPolicy: IfNotPresent
-              args: [backup, /backup/paxosd.backup]
+              args: [backup, /backup/paxosd.backup, --keep=7]
               env:
                 - name: PAXOSD_CONFIG
                   value: /etc/paxosd/cluster.yaml

@@ -113,6 +113,7 @@ fn backups_are_made_and_restored_by_pods_like_the_nodes() {
     let Subcommand::Restore(restored) = verb_of(&restore[1]) else { panic!("no restore") };
     assert!(base().0.contains(&restore[0]), "the volume of a learner");
     assert_eq!(made.file, restored.file);
+    assert_eq!(made.keep, Some(7));
     assert_matches!(
         verb_of(&Set::parse(&read("k8s/more/archive.yaml")).0[0]),
         Subcommand::Archive(_)

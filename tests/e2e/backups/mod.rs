@@ -3,3 +3,4 @@
 pub(crate) mod archive;
 pub(crate) mod backup_files;
 mod recover;
+mod series;

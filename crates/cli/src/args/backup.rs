@@ -37,6 +37,16 @@ pub struct BackupArgs {
     /// Only check whether the backup in FILE is complete and unchanged.
     #[arg(long)]
     pub check: bool,
+    /// Keep earlier backups beside FILE: as many as fit on the disk, and at most COUNT in all.
+    ///
+    /// A backup of another cluster, or one with later data, is always kept under a second name.
+    #[arg(
+        long,
+        value_name = "COUNT",
+        conflicts_with = "check",
+        value_parser = clap::value_parser!(u16).range(1..)
+    )]
+    pub keep: Option<u16>,
     /// The cluster to ask.
     #[command(flatten)]
     pub at: UrlArgs,

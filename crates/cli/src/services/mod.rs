@@ -19,11 +19,13 @@
 //!
 //! Backups:
 //! - `backup_file`: opens, writes and describes backup files.
+//! - `backup_series`: replaces a backup file, and keeps the earlier ones that are still needed.
 //! - `archive`: the archiver, and replay of an archive.
 //! - `restore`: creates the first learner of a new cluster from saved data.
 
 pub(crate) mod archive;
 pub(crate) mod backup_file;
+pub(crate) mod backup_series;
 pub(crate) mod certs;
 pub(crate) mod daemon;
 pub(crate) mod etcd;

@@ -160,6 +160,18 @@ pub fn is_backup(head: &[u8]) -> bool {
     head.starts_with(&name)
 }
 
+/// Reads only the head of a backup. Unlike [`Backup::open`], this does not load the keys.
+///
+/// # Errors
+/// When the input is not a backup, or its head is damaged or truncated.
+pub fn read_contents(input: &mut impl Read) -> Result<Contents, BackupError> {
+    let mut at = 0;
+    if read_exact_bytes(input, &mut at, MAGIC.len())? != MAGIC[..] {
+        return Err(BackupError::Foreign);
+    }
+    Contents::decode(read_part(input, &mut at)?)
+}
+
 /// Encodes a part with the next bytes of the learner's snapshot. These parts precede all values and
 /// slots.
 #[must_use]

@@ -1,6 +1,7 @@
 //! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
 
-use std::io::{BufReader, Read, Seek as _, Write};
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::services::backup_file::{
     STDIO_FILE_NAME, backup_write_failure, create_temporary_backup, describe_keys_and_leases,
     open_file_or_stdin, unusable_backup_failure,
 };
+use crate::services::backup_series::{BackupSeries, Reach};
 
 /// How long a learner may take to begin its response.
 const RESPONSE_START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,13 +31,15 @@ const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Writes a backup, or checks one.
 pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
+    let series = BackupSeries::new(&args.file, args.keep);
     if args.check {
-        return output::print_line(&verify_and_summarize(
-            open_file_or_stdin(&args.file)?,
-            &args.file,
-        )?);
+        series.print_kept_files();
+        return output::print_line(&verify(open_file_or_stdin(&args.file)?, &args.file)?.summary);
     }
     let is_stdout = args.file == Path::new(STDIO_FILE_NAME);
+    if is_stdout && args.keep.is_some() {
+        return Err(Failure::new(Exit::Usage, "--keep needs a file, and not standard output"));
+    }
     if !is_stdout {
         Replacement::check(&args.file).map_err(|error| {
             backup_write_failure(&args.file, &error).hint("name a file, or `-` for standard output")
@@ -57,10 +61,11 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
         }
         return Ok(());
     }
+    series.print_kept_files();
     // If a learner fails midway, start again with another one. That is not possible on standard
     // output, where bytes cannot be taken back.
     loop {
-        let failure = match save_and_verify(stream, &args.file).await? {
+        let failure = match save_and_verify(stream, &args.file, &series).await? {
             Ok(summary) => return output::print_line(&summary),
             Err(failure) => failure,
         };
@@ -79,28 +84,57 @@ pub(crate) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
 async fn save_and_verify(
     mut stream: BackupDownload,
     file: &Path,
+    series: &BackupSeries<'_>,
 ) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
     let failed = |error| backup_write_failure(file, &error);
-    let mut new = create_temporary_backup(file).map_err(failed)?;
-    let summary = loop {
+    let mut new = series.making_room(|| create_temporary_backup(file)).map_err(failed)?;
+    loop {
         match stream.next_chunk().await {
-            Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
-            Ok(None) => {
-                new.file.rewind().map_err(failed)?;
-                break verify_and_summarize(Box::new(BufReader::new(&new.file)), new.path());
-            }
-            Err(failure) => break Err(failure),
+            Ok(Some(bytes)) => write_making_room(&mut new.file, &bytes, series).map_err(failed)?,
+            Ok(None) => break,
+            Err(failure) => return Ok(Err(failure)),
         }
-    };
-    if summary.is_ok() {
-        new.finish().map_err(failed)?;
     }
-    Ok(summary)
+    new.file.rewind().map_err(failed)?;
+    let verified = verify(Box::new(BufReader::new(&new.file)), new.path());
+    if let Ok(Verified { reach, .. }) = &verified {
+        series.add(new, reach).map_err(|error| {
+            // A network file system may report a full disk only now, when the data is already
+            // lost. Make room for the next attempt.
+            series.make_room_after(&error);
+            failed(error)
+        })?;
+    }
+    Ok(verified.map(|verified| verified.summary))
 }
 
-/// Reads the backup `file` from `bytes` to its end, and returns a summary of its contents.
-fn verify_and_summarize(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String, Failure> {
+/// Writes all `bytes` to `file`. If the disk is full, deletes old backups of `series` for them.
+fn write_making_room(
+    file: &mut File,
+    mut bytes: &[u8],
+    series: &BackupSeries<'_>,
+) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match series.making_room(|| file.write(bytes)) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(count) => bytes = bytes.split_at(count).1,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// A backup that was read to its end.
+struct Verified {
+    /// Describes the contents for the user.
+    summary: String,
+    reach: Reach,
+}
+
+/// Reads the backup `file` from `bytes` to its end.
+fn verify(bytes: Box<dyn Read + '_>, file: &Path) -> Result<Verified, Failure> {
     let broken = |error| unusable_backup_failure(file, &error);
     let mut backup = Backup::open(bytes).map_err(broken)?;
     let deleted = backup.log().index();
@@ -116,7 +150,11 @@ fn verify_and_summarize(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String
     } else {
         format!("from index {first} to {index}")
     };
-    Ok(format!("The backup of cluster `{}` is complete: {values}, {range}; {keys}.", epoch.cluster))
+    let summary = format!(
+        "The backup of cluster `{}` is complete: {values}, {range}; {keys}.",
+        epoch.cluster
+    );
+    Ok(Verified { summary, reach: Reach::of(epoch, backup.log()) })
 }
 
 /// A backup that is being downloaded from a learner.

@@ -25,6 +25,7 @@ use crate::services::archive::{
     archiver, describe_cluster, extract_state_at, read_catalog, replay_failure,
 };
 use crate::services::backup_file::{backup_write_failure, create_temporary_backup, is_backup_file};
+use crate::services::backup_series::{BackupSeries, Reach};
 
 /// Runs a subcommand of `paxosd archive`.
 pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
@@ -51,10 +52,11 @@ pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             let directory = directory_of(file);
             directory.metadata().map_err(failed)?;
             let extract = extract_state_at(archive, moment, directory, env)?;
+            let reach = Reach::of(&extract.epoch, &extract.log);
             let mut new = create_temporary_backup(file).map_err(failed)?;
             with_progress("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
-            new.finish().map_err(failed)
+            BackupSeries::new(file, None).add(new, &reach).map_err(failed)
         }
     }
 }
