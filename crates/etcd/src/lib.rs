@@ -42,5 +42,5 @@ pub use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;
 pub use self::responses::{Member, event, fragments};
-pub use self::snapshot::{Saved, SavedError, Snapshot};
+pub use self::snapshot::{OmittedList, Saved, SavedError, Snapshot};
 pub use self::weight::{weigh_json, weigh_txn};

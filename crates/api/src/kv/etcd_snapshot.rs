@@ -4,11 +4,12 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Request, Response};
-use paxosd_etcd::Snapshot;
+use paxosd_etcd::{OmittedList, Snapshot};
 use paxosd_http::access::user_hashes_forbidden_error;
 use paxosd_http::body::BodySender;
 use paxosd_http::{Body, Problem, Query};
 use paxosd_node::client::problem::{RETRY, stopping};
+use paxosd_node::learner::Call;
 use tokio::task::spawn_blocking;
 
 use super::StoreService;
@@ -31,7 +32,13 @@ impl StoreService {
         if store.users().is_used() && !Query::of(request.uri()).flag("hashes", false)? {
             return Err(user_hashes_forbidden_error());
         }
-        let snapshot = spawn_blocking(move || Snapshot::of(&store)).await;
+        // Look at the list after the store was copied, so that no value is missed that was appended
+        // together with one of its keys.
+        let learner = self.learner.serving()?;
+        let last_index = learner.ask(Call::Status).await.ok_or_else(stopping)?.delivered_index;
+        let count = learner.list_size().values;
+        let list = (count > 0).then_some(OmittedList { count, last_index });
+        let snapshot = spawn_blocking(move || Snapshot::omitting(&store, list)).await;
         let snapshot = snapshot.map_err(|_| stopping())?;
         let bytes = snapshot.bytes();
         let (mut sender, disconnected, body) = Body::channel(1);

@@ -5,6 +5,7 @@
 //! revision and a sequence number within that revision. Deletions are stored as versions too. The
 //! newest version of a key is its current state.
 
+mod omitted;
 mod other;
 mod read;
 mod users;
@@ -13,6 +14,7 @@ mod write;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use paxosd_core::types::Revision;
 
+pub use self::omitted::OmittedList;
 pub(crate) use self::read::read_compacted_revision;
 pub use self::read::{Saved, SavedError};
 pub(crate) use self::users::{AUTH_BUCKET, ROLES_BUCKET, StoredUsers, USERS_BUCKET};
@@ -22,6 +24,11 @@ pub use self::write::Snapshot;
 pub(crate) const KEYS_BUCKET: &str = "key";
 pub(crate) const LEASES_BUCKET: &str = "lease";
 pub(crate) const META_BUCKET: &str = "meta";
+pub(crate) const CLUSTER_BUCKET: &str = "cluster";
+
+/// The key of the cluster's version in `CLUSTER_BUCKET`. A running etcd writes it, but neither
+/// paxosd nor `etcdutl snapshot restore` does.
+pub(crate) const CLUSTER_VERSION_KEY: &str = "clusterVersion";
 
 /// The names of the entries in `META_BUCKET` that hold the revision of the last compaction.
 const COMPACTED_REVISION_META_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
@@ -98,6 +105,21 @@ mod tests {
         let all = store.range(&Range::of(KeyRange::From(vec![0].into()))).unwrap().entries;
         assert_eq!(keys, all.iter().map(|entry: &Entry| entry.into()).collect::<Vec<_>>());
         assert_eq!(keys.len(), 389);
+    }
+
+    #[test]
+    fn a_snapshot_names_its_omitted_list_until_etcd_has_run_with_it() {
+        let omitted = |file: Vec<u8>| Saved::open(Cursor::new(file)).unwrap().omitted_list();
+        let list = OmittedList { count: 3, last_index: paxosd_core::types::Index::new(9) };
+        assert_eq!(omitted(Snapshot::of(&store()).flatten().collect()), None);
+        let file = Snapshot::omitting(&store(), Some(list)).flatten().collect();
+        assert_eq!(omitted(file), Some(list));
+        let small = vec![
+            (omitted::PAXOSD_BUCKET, vec![list.to_pair()]),
+            (CLUSTER_BUCKET, vec![(CLUSTER_VERSION_KEY.into(), "3.4.0".into())]),
+        ];
+        let of_etcd = Database::new(small, vec![(KEYS_BUCKET, std::iter::empty())]);
+        assert_eq!(omitted(of_etcd.flatten().collect()), None);
     }
 
     #[test]

@@ -11,8 +11,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::other::{FILE_SIGNATURE_BYTES, error_for_other_file_type};
 use super::{
-    CHECKSUM_BYTES, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET,
-    StoredUsers, TOMBSTONE_SUFFIX, revision_key,
+    CHECKSUM_BYTES, CLUSTER_BUCKET, CLUSTER_VERSION_KEY, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET,
+    LEASES_BUCKET, META_BUCKET, OmittedList, StoredUsers, TOMBSTONE_SUFFIX, revision_key,
 };
 use crate::bolt::{BoltError, Reader};
 use crate::messages::{KeyValue, StoredLease};
@@ -102,6 +102,10 @@ pub struct Saved<R> {
     /// The TTL of each lease in seconds, by lease id.
     lease_ttls: BTreeMap<i64, i64>,
     has_checksum: bool,
+    /// Whether an etcd has run with this database.
+    is_from_etcd: bool,
+    /// The list of values of the paxosd cluster that saved the file, if it had one.
+    omitted_list: Option<OmittedList>,
 }
 
 impl<R: Read + Seek> Saved<R> {
@@ -127,6 +131,13 @@ impl<R: Read + Seek> Saved<R> {
             let lease = StoredLease::decode(pair?.1)?;
             leases.insert(lease.ID, lease.TTL);
         }
+        let mut is_from_etcd = false;
+        for pair in database.bucket(CLUSTER_BUCKET)? {
+            is_from_etcd |= pair?.0 == CLUSTER_VERSION_KEY;
+        }
+        // An etcd that was restored from paxosd's snapshot carries the record along. Its own
+        // snapshots are complete all the same, because it has no list.
+        let omitted_list = OmittedList::read(&mut database)?.filter(|_| !is_from_etcd);
         Ok(Self {
             database,
             needs,
@@ -134,6 +145,8 @@ impl<R: Read + Seek> Saved<R> {
             compacted_revision: compacted,
             lease_ttls: leases,
             has_checksum,
+            is_from_etcd,
+            omitted_list,
         })
     }
 
@@ -141,6 +154,18 @@ impl<R: Read + Seek> Saved<R> {
     #[must_use]
     pub const fn has_checksum(&self) -> bool {
         self.has_checksum
+    }
+
+    /// Returns whether etcd has saved the file, as opposed to paxosd.
+    #[must_use]
+    pub const fn is_from_etcd(&self) -> bool {
+        self.is_from_etcd
+    }
+
+    /// Describes the list of values that the file lacks, if a paxosd cluster with values saved it.
+    #[must_use]
+    pub const fn omitted_list(&self) -> Option<OmittedList> {
+        self.omitted_list
     }
 
     /// Returns the store's revision in the snapshot.

@@ -1,6 +1,6 @@
 //! Writes the store as a snapshot file that etcd can restore.
 //!
-//! The file has the keys with their history, the leases and the users.
+//! The file has the keys with their history, the leases and the users, but not the list of values.
 
 use std::iter;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use paxosd_core::kv::{Entry, LeaseId, Store};
 use paxosd_core::types::Revision;
 use sha2::{Digest as _, Sha256};
 
+use super::omitted::{OmittedList, PAXOSD_BUCKET};
 use super::{
     CHECKSUM_BYTES, COMPACTED_REVISION_META_KEYS, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET,
     TOMBSTONE_SUFFIX, revision_key,
@@ -33,6 +34,12 @@ impl Snapshot {
     /// Creates a snapshot of the current state of `store`.
     #[must_use]
     pub fn of(store: &Store) -> Self {
+        Self::omitting(store, None)
+    }
+
+    /// Like [`Snapshot::of`], and records in the file that the cluster also has `list`.
+    #[must_use]
+    pub fn omitting(store: &Store, list: Option<OmittedList>) -> Self {
         let mut entries: Vec<Entry> = store.all_versions().collect();
         entries.sort_by_key(Entry::modified);
         // When etcd starts from this file, its revision is that of the last change, or the
@@ -52,6 +59,7 @@ impl Snapshot {
             if first > Revision::ZERO { revisions.into() } else { Vec::new() },
         ))
         .chain(EMPTY_BUCKETS.map(|name| (name, Vec::new())))
+        .chain(list.map(|list| (PAXOSD_BUCKET, vec![list.to_pair()])))
         .collect();
         let keys =
             BucketPairs::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };

@@ -12,18 +12,15 @@ use super::{Damage, Directory, FileName, StoppedError, minor_version_of};
 use crate::SavedError;
 use crate::bolt::{BoltError, Pair, Reader};
 use crate::messages::{AlarmMember, AlarmType};
+pub(super) use crate::snapshot::{CLUSTER_BUCKET, CLUSTER_VERSION_KEY};
 use crate::snapshot::{KEYS_BUCKET, META_BUCKET, StoredUsers, read_compacted_revision};
 
 pub(super) const ALARMS_BUCKET: &str = "alarm";
-pub(super) const CLUSTER_BUCKET: &str = "cluster";
 pub(super) const MEMBERS_BUCKET: &str = "members";
 pub(super) const REMOVED_MEMBERS_BUCKET: &str = "members_removed";
 
 /// The key of the consistent index in `META_BUCKET`.
 pub(super) const CONSISTENT_INDEX_KEY: &str = "consistent_index";
-
-/// The key of the cluster's version in `CLUSTER_BUCKET`.
-pub(super) const CLUSTER_VERSION_KEY: &str = "clusterVersion";
 
 /// What a database contains besides keys and leases.
 #[derive(Debug)]
