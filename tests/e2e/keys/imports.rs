@@ -6,6 +6,8 @@ use std::process::Output;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use testkit::etcd::server::Server;
+use testkit::secured::without_tls;
 
 use super::commands::{command, ok, start};
 use crate::Cluster;
@@ -112,6 +114,41 @@ fn a_listed_key_whose_lease_is_unknown_makes_the_import_fail() {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(4) && error.contains("1 key left out"), "{error}");
     assert_eq!(ok(&cluster, "keys list"), "a/plain\n");
+}
+
+#[test]
+fn undoing_a_deletion_brings_back_no_lock() {
+    without_tls("the snapshot is read over plain HTTP");
+    let cluster = start();
+    let client = cluster.client(1);
+    let lock = |lease: u32| {
+        client.post("/v3/lease/grant", &json!({ "ID": lease, "TTL": 900 })).unwrap();
+        let request = json!({ "name": STANDARD.encode(format!("app/{lease}")), "lease": lease });
+        assert_eq!(client.post("/v3/lock/lock", &request).unwrap().status, 200);
+    };
+    lock(26);
+    lock(27);
+    ok(&cluster, "keys put app/address here --lease 26");
+    let backup = command(&cluster, "backup -").output().unwrap().stdout;
+    let server = Server::at(cluster.node("client1").api_port);
+    let parts = server.messages("/v3/maintenance/snapshot", "{}".to_owned());
+    let blob = |part: Value| STANDARD.decode(part["result"]["blob"].as_str().unwrap()).unwrap();
+    let snapshot: Vec<u8> = parts.flat_map(blob).collect();
+    let export = ok(&cluster, "keys export app/").into_bytes();
+    let said = String::from_utf8(import(&cluster, "FILE", &backup).stdout).unwrap();
+    assert!(said.contains("3 keys had the same value"), "{said}");
+    // One holder keeps its lease for later, and the other revokes it.
+    ok(&cluster, "leases revoke 27");
+
+    for file in [&backup, &snapshot, &export] {
+        ok(&cluster, "keys delete app/ --prefix");
+        let said = String::from_utf8(import(&cluster, "FILE", file).stdout).unwrap();
+        assert!(said.contains("2 keys of locks left out"), "{said}");
+        assert_eq!(ok(&cluster, "keys list"), "app/address\n");
+        assert!(!command(&cluster, "leases show 27").output().unwrap().status.success());
+    }
+    assert!(import(&cluster, "FILE --with-locks", &export).status.success());
+    assert_eq!(ok(&cluster, "keys list"), "app/26/1a\napp/27/1b\napp/address\n");
 }
 
 /// etcd's request for all keys.

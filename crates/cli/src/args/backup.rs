@@ -18,6 +18,11 @@ pub struct ImportArgs {
     /// Replace existing keys that have another value or lease. By default they are left unchanged.
     #[arg(long)]
     pub overwrite: bool,
+    /// Also import the keys of locks and elections. Use this only if their holders still run.
+    ///
+    /// By default they are left out, except in a move from etcd.
+    #[arg(long)]
+    pub with_locks: bool,
     /// Only read the file and report what it contains.
     #[arg(long)]
     pub dry_run: bool,

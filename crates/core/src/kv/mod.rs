@@ -59,7 +59,7 @@ use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
 pub use self::named::{Named, Sender};
-pub use self::overview::{Child, LeaseSummary, LockSummary, Share};
+pub use self::overview::{Child, LeaseSummary, LockSummary, Share, lock_name};
 pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{
     Attach, Compare, Content, Delete, Grant, KeyRange, Op, Put, Range, Relation, Request, Sort,

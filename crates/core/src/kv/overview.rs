@@ -231,7 +231,8 @@ fn first_key_after_child(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
 
 /// Returns the name of the lock if `key` has the form `NAME/LEASE`, where `LEASE` is the key's own
 /// lease in hexadecimal. `paxosd lock`, etcd's lock API and etcd's clients all use this form.
-fn lock_name(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
+#[must_use]
+pub fn lock_name(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
     let (name, id) = key.split_at(key.iter().rposition(|byte| *byte == b'/')?);
     let id = i64::from_str_radix(str::from_utf8(id.get(1..)?).ok()?, 16).ok()?;
     (id == lease.get()).then_some(name)

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use paxosd_client::internal::{Call, Effect, Raised};
 use paxosd_client::{Client, ErrorKind};
 use paxosd_config::{Env, Limits};
-use paxosd_core::kv::RAISE_MAX;
+use paxosd_core::kv::{LeaseId, RAISE_MAX, lock_name};
 use paxosd_core::types::Role;
 use paxosd_etcd::messages::{
     KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
@@ -65,6 +65,9 @@ struct Import<'a> {
     /// The keys with leases. They are written last, because a lease starts to run out when it is
     /// granted.
     deferred_leased_keys: BTreeMap<Bytes, KeyValue>,
+    /// Whether the keys move here from another store, and their programs move along. Otherwise the
+    /// import may be undoing a deletion.
+    is_move: bool,
     /// The `--prefix` values that no key has matched so far.
     unmatched_prefixes: Vec<&'a String>,
     /// Counts what the import has done so far, for the final report.
@@ -121,6 +124,7 @@ async fn import_snapshot(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
             .await
             .map_err(|failure| import.add_progress_to_failure(failure))?;
     }
+    import.is_move = saved.is_from_etcd() || import.summary.raised_to.is_some();
     for key in saved.keys().map_err(broken)? {
         let key = key.map_err(broken)?;
         if import.match_and_mark_prefixes(&key.key) {
@@ -172,6 +176,7 @@ impl<'a> Import<'a> {
             batch_bytes: 0,
             batch_keys_max: BATCH_KEYS_MAX,
             deferred_leased_keys: BTreeMap::new(),
+            is_move: false,
             unmatched_prefixes: args.prefixes.iter().collect(),
             summary: Summary::default(),
         })
@@ -205,8 +210,8 @@ impl<'a> Import<'a> {
         self.flush_batch().await?;
         // Keys with leases may be the queue of a lock, in which the oldest key holds the lock. So
         // write each in a revision of its own, in the original order.
-        let mut leased_keys: Vec<KeyValue> =
-            mem::take(&mut self.deferred_leased_keys).into_values().collect();
+        let taken = self.take_leased_keys().await;
+        let mut leased_keys = taken.map_err(|failure| self.add_progress_to_failure(failure))?;
         leased_keys.sort_by_key(|key| key.create_revision);
         let used: BTreeSet<i64> = leased_keys.iter().map(|key| key.lease).collect();
         let mut expired_leases = BTreeSet::new();
@@ -224,6 +229,47 @@ impl<'a> Import<'a> {
             self.ensure_lease(id).await.map_err(|failure| self.add_progress_to_failure(failure))?;
         }
         self.print_summary()
+    }
+
+    /// Returns the deferred keys, without the keys of locks that may have been released.
+    ///
+    /// Releasing a lock whose key is already deleted leaves no trace. If that key came back, nobody
+    /// would hold the lock, and nobody would get it for as long as its lease is renewed.
+    async fn take_leased_keys(&mut self) -> Result<Vec<KeyValue>, Failure> {
+        let mut keys = Vec::new();
+        let mut locks = Vec::new();
+        for key in mem::take(&mut self.deferred_leased_keys).into_values() {
+            if self.may_be_released_lock(&key).await? { &mut locks } else { &mut keys }.push(key);
+        }
+        let mut unused_leases = BTreeSet::new();
+        for lock in locks {
+            let is_present = !self.args.dry_run
+                && self.apply_step_to_one_key(ImportStep::Compare, &lock).await? == Some(true);
+            if is_present {
+                self.summary.unchanged += 1;
+            } else {
+                self.summary.locks += 1;
+                unused_leases.insert(lock.lease);
+            }
+        }
+        // Do not revive the lease of such a lock. A holder that could renew it would take that as a
+        // sign that it still has the lock.
+        for key in &keys {
+            unused_leases.remove(&key.lease);
+        }
+        self.lease_ttls.retain(|id, _| !unused_leases.contains(id));
+        Ok(keys)
+    }
+
+    /// Returns whether `key` belongs to a lock or an election that the import must leave out.
+    async fn may_be_released_lock(&mut self, key: &KeyValue) -> Result<bool, Failure> {
+        let name = LeaseId::new(key.lease).and_then(|lease| lock_name(&key.key, lease));
+        if name.is_none() || self.args.with_locks {
+            return Ok(false);
+        }
+        // In a move, the holder keeps its lock. But if the lease is here already, its program has
+        // been using this cluster, and can have released the lock.
+        Ok(!self.is_move || !self.args.dry_run && self.granted_ttl(key.lease).await?.is_some())
     }
 
     /// Writes one key in a transaction of its own. Returns `false` if its lease has expired during

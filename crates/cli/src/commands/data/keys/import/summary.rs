@@ -36,6 +36,8 @@ pub(super) struct Summary {
     /// The number of keys that were not written, because the file names their lease without its
     /// TTL, and the cluster does not have that lease.
     pub(super) unknown_lease: u64,
+    /// The number of keys of locks and elections that were not written.
+    pub(super) locks: u64,
     /// Keys that are too large for the cluster.
     pub(super) left_out: Vec<OversizedKey>,
     /// The ids of the imported leases, including those without keys.
@@ -102,6 +104,12 @@ impl Summary {
         if self.expired > 0 {
             let expired = count_with_noun(self.expired, "key");
             lines.push(format!("{expired} left out, because the lease has ended"));
+        }
+        if self.locks > 0 {
+            let locks = count_with_noun(self.locks, "key");
+            lines.push(format!(
+                "{locks} of locks left out, because they may have been released; see --with-locks"
+            ));
         }
         // Print lease ids as the source of the import shows them: hexadecimal for a snapshot of
         // etcd, like etcdctl, and otherwise decimal, like `paxosd leases`.
