@@ -486,6 +486,11 @@ bugs! {
     /// A backup that is extracted up to a target revision includes the first command beyond that
     /// revision.
     StopOneCommandLate,
+    /// A backup that is extracted up to a time dates each write by when a learner applied it.
+    DateByLearner,
+    /// A backup that is extracted up to a time ends at a slot without a timestamp that a learner
+    /// applied late.
+    StopAtUnstampedSlot,
     /// A restore from one backup chain ignores the higher revisions in the archive's other chains.
     ForgetHighestRevision,
     /// A restore skips revisions in proportion to the time since 2020, even for the time that

@@ -298,6 +298,8 @@ pub const CASES: &[Case] = &[
         bug: Bug::StopOneCommandLate,
         play: archive::every_extract_is_true_and_what_was_reported_stays,
     },
+    Case { bug: Bug::DateByLearner, play: archive::a_moment_has_all_writes_before_it },
+    Case { bug: Bug::StopAtUnstampedSlot, play: archive::a_moment_has_all_writes_before_it },
     Case {
         bug: Bug::ForgetHighestRevision,
         play: archive::revisions_rise_with_each_restore_and_stay_short,

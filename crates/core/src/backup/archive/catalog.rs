@@ -38,8 +38,7 @@ pub(super) type ChainWithEnds<'a> = (&'a Chain, &'a Head, &'a Head);
 pub enum Target {
     /// The end of the archive.
     Newest,
-    /// The state before the first slot that was delivered after this time, in milliseconds since
-    /// 1970.
+    /// The state with every write that was confirmed before this time, in milliseconds since 1970.
     Time(u64),
     /// The latest state in which the key-value store's revision is at most this one.
     Revision(Revision),

@@ -48,7 +48,8 @@ pub struct Head {
     pub index: Index,
     /// The revision of the keys.
     pub revision: Revision,
-    /// The learner's time, in milliseconds since 1970.
+    /// The learner's time, in milliseconds since 1970. The state has every write that was confirmed
+    /// before it.
     pub at_ms: u64,
     /// When a restore last skipped key revisions to avoid their reuse, in milliseconds since 1970.
     /// The skip happens when the restored cluster forms.

@@ -4,6 +4,9 @@
 //! The archive has the state hash only for the end of each increment. If the target lies inside an
 //! increment, a copy of the state is therefore replayed to the end of that increment, so that the
 //! slots before the target are verified too.
+//!
+//! A learner records when it applied each slot. After an outage, that is long after the write was
+//! confirmed. So a slot counts from its leader's timestamp, which precedes the confirmation.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -16,7 +19,7 @@ use crate::backup::{
 use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
 use crate::paxos::state_machine::{ListCheck, StateMachine};
 use crate::types::planted::{Bug, planted};
-use crate::types::{Batch, Command, Epoch, Revision};
+use crate::types::{Batch, Command, Epoch, FormatVersion, Revision};
 
 /// The state of a cluster at one moment, extracted from an archive.
 #[derive(Debug)]
@@ -105,6 +108,10 @@ struct Replay<W> {
     /// Each increment has a state hash only for its end. If the replay stops inside an increment,
     /// this copy of the state continues to that end, so that the hash can still be verified.
     state_past_target: Option<StateMachine>,
+    /// For a target time: the slots after `extract` that have no timestamp, and that the learner
+    /// applied after that time. They belong to the result if an earlier write follows them. `None`
+    /// once no later slot can belong to the result, and for other targets.
+    undecided: Option<Vec<StoredEntry>>,
 }
 
 /// Replays `chain` up to `target`, and writes the values of the list to `values`.
@@ -131,19 +138,21 @@ pub(super) fn replay<W: Write>(
     let mut replay = Replay::from_base(&mut download, target, values)
         .map_err(|fault| fault.into_error(&download, None))?;
     for last in responses {
-        let is_due = matches!(target, Target::Time(at_ms) if replay.last_verified.at_ms >= at_ms);
-        if is_due || replay.state_past_target.is_some() {
+        if replay.state_past_target.is_some() && replay.undecided.is_none() {
             break;
         }
         let mut download = ResponseDownload::new(bucket, &chain.name, last);
         let has_revision = target == Target::Revision(replay.last_verified.revision);
+        // The clock of that learner may have been ahead, so the replay goes on to a later write.
+        let has_time = matches!(target, Target::Time(at_ms) if replay.last_verified.at_ms >= at_ms);
         match replay.replay_increment(&mut download) {
             Ok(()) => {}
-            // The replay has already reached the requested revision. Without the unreadable
+            // The replay has already reached the requested time or revision. Without the unreadable
             // increment, the result lacks at most some values that were appended to the list at
             // that revision. So succeed, and just report the damage.
             Err(ReplayError::Object(error))
-                if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
+                if (has_revision || has_time) && !is_unreachable(&error)
+                    || planted(Bug::SkipHole) =>
             {
                 replay.extract.avoided = Some(download.with_object_name(&error).to_string());
                 break;
@@ -176,14 +185,19 @@ impl<W: Write> Replay<W> {
             avoided: None,
             highest_revision_seen: Revision::ZERO,
         };
-        Ok(Self { target, extract, last_verified, state_past_target: None })
+        let undecided = matches!(target, Target::Time(_)).then(Vec::new);
+        Ok(Self { target, extract, last_verified, state_past_target: None, undecided })
     }
 
     /// Replays one increment as far as the target allows, and verifies the whole increment.
     fn replay_increment(&mut self, increment: &mut impl Read) -> Result<(), ReplayError> {
         let head = Head::read(increment)?;
         while let Some(entries) = read_next_entries(increment)? {
-            if self.state_past_target.is_none() && !self.target.lies_before(&head) {
+            if let Target::Time(at_ms) = self.target {
+                self.replay_until_time(at_ms, &entries)?;
+                continue;
+            }
+            if self.state_past_target.is_none() && !self.target.is_below(head.revision) {
                 self.apply_and_write_values(&entries)?;
                 continue;
             }
@@ -195,7 +209,8 @@ impl<W: Write> Replay<W> {
             let mut passing = None;
             for (position, entry) in entries.iter().enumerate() {
                 deliver(&mut ahead, entry)?;
-                passing = passing.or(self.target.is_passed_by(entry, &ahead).then_some(position));
+                let has_passed = self.target.is_below(ahead.store().revision());
+                passing = passing.or(has_passed.then_some(position));
             }
             if !is_reached {
                 let (before, rest) = entries.split_at(passing.unwrap_or(entries.len()));
@@ -211,6 +226,43 @@ impl<W: Write> Replay<W> {
         Ok(())
     }
 
+    /// Applies the next `entries` to the extracted state, through the last one that dates from
+    /// `at_ms` or earlier. The others are applied only to the copy that verifies the increment.
+    fn replay_until_time(
+        &mut self,
+        at_ms: u64,
+        entries: &[StoredEntry],
+    ) -> Result<(), ReplayError> {
+        // From this format version on, every write has a timestamp. A slot without one, such as the
+        // start of a leader's term, says nothing about the time of the writes that follow it.
+        let are_writes_stamped = self.extract.log.format() >= FormatVersion::AUTHORS
+            && !planted(Bug::StopAtUnstampedSlot);
+        let is_later_write = |entry: &StoredEntry| {
+            time_of(entry) > at_ms && (entry.batch.stamp_ms().is_some() || !are_writes_stamped)
+        };
+        let mut later = entries;
+        if let Some(mut undecided) = self.undecided.take() {
+            let end = entries.iter().position(is_later_write);
+            let (candidates, _) = entries.split_at(end.unwrap_or(entries.len()));
+            if let Some(last) = candidates.iter().rposition(|entry| time_of(entry) <= at_ms) {
+                let earlier;
+                (earlier, later) = entries.split_at(last + 1);
+                self.state_past_target = None;
+                undecided.extend_from_slice(earlier);
+                self.apply_and_write_values(&undecided)?;
+                undecided.clear();
+            }
+            if end.is_none() {
+                undecided.extend_from_slice(later);
+                self.undecided = Some(undecided);
+            }
+        }
+        for entry in later {
+            deliver(self.state_past_target.get_or_insert_with(|| self.extract.log.clone()), entry)?;
+        }
+        Ok(())
+    }
+
     /// Applies `entries` to the extracted state, and writes their values to the temporary file.
     fn apply_and_write_values(&mut self, entries: &[StoredEntry]) -> Result<(), ReplayError> {
         let mut delivered = Vec::new();
@@ -220,7 +272,7 @@ impl<W: Write> Replay<W> {
             if let Some(epoch) = next.delivered.begins {
                 self.extract.epoch = *epoch;
             }
-            self.extract.at_ms = entry.at_ms;
+            self.extract.at_ms = time_of(entry);
             Ok(())
         });
         write_values(&mut self.extract.values, &delivered).and(result)
@@ -237,7 +289,7 @@ impl<W: Write> Replay<W> {
         let fits = |count: &usize| {
             let mut state_machine = self.extract.log.clone();
             deliver(&mut state_machine, &first(*count)).is_ok()
-                && !self.target.is_passed_by(entry, &state_machine)
+                && !self.target.is_below(state_machine.store().revision())
         };
         let count = (1..commands.len()).collect::<Vec<_>>().partition_point(fits);
         let count = (count + usize::from(planted(Bug::StopOneCommandLate))).min(commands.len());
@@ -246,22 +298,9 @@ impl<W: Write> Replay<W> {
 }
 
 impl Target {
-    /// Returns whether this target lies before the state that `head` describes.
-    fn lies_before(self, head: &Head) -> bool {
-        match self {
-            Self::Newest => false,
-            Self::Time(at_ms) => at_ms < head.at_ms,
-            Self::Revision(revision) => revision < head.revision,
-        }
-    }
-
-    /// Returns whether `entry`, which has led to the state `after`, lies past this target.
-    fn is_passed_by(self, entry: &StoredEntry, after: &StateMachine) -> bool {
-        match self {
-            Self::Newest => false,
-            Self::Time(at_ms) => entry.at_ms > at_ms,
-            Self::Revision(revision) => after.store().revision() > revision,
-        }
+    /// Returns whether this target is a revision below `revision`.
+    fn is_below(self, revision: Revision) -> bool {
+        matches!(self, Self::Revision(target) if target < revision)
     }
 }
 
@@ -298,6 +337,13 @@ pub(super) fn read_next_entries(increment: &mut impl Read) -> io::Result<Option<
         }
         _ => Err(to_io_error(BackupError::Foreign)),
     }
+}
+
+/// Returns the time of a slot, in milliseconds since 1970. It is the earlier of the leader's and
+/// the learner's time, so that one clock that is ahead cannot move a write past the target.
+fn time_of(entry: &StoredEntry) -> u64 {
+    let stamp_ms = entry.batch.stamp_ms().filter(|_| !planted(Bug::DateByLearner));
+    stamp_ms.map_or(entry.at_ms, |stamp_ms| stamp_ms.min(entry.at_ms))
 }
 
 /// Applies `entry` to `state_machine`. Fails unless the entry is for the next slot.

@@ -14,7 +14,7 @@ use paxosd_core::backup::{Backup, Continuation};
 use paxosd_core::kv::KeyRange;
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::state_machine::{Jump, StateMachine};
-use paxosd_core::types::{Instant, Revision, Slot};
+use paxosd_core::types::{Batch, Instant, Revision, Slot};
 use rand::RngExt as _;
 
 use self::world::{Cluster, SimBucket};
@@ -127,6 +127,32 @@ pub(super) fn at_any_moment_the_list_leads_to_the_balances() {
             }
         }
         assert!(replayed == bank::balances(backup.log().store()), "an extract has half a transfer");
+    }
+}
+
+/// The learner that serves the archiver freezes while the others elect a leader and write. Later,
+/// its clock is ahead.
+pub(super) fn a_moment_has_all_writes_before_it() {
+    let (mut world, mut host) = (World::new(1), Host::new());
+    world.round(&mut host);
+    world.store_base(&mut host);
+    // The time of each confirmation, with the hash of the state after it.
+    let mut confirmed = vec![(world.cluster.now_ms, world.cluster.log.hash())];
+    for (frozen_ms, ahead_ms) in [(0, 0), (500, 0), (0, 300), (0, 300), (500, 0)] {
+        let cluster = &mut world.cluster;
+        cluster.frozen_until_ms = cluster.now_ms + frozen_ms;
+        cluster.learner_ahead_ms = ahead_ms;
+        cluster.choose(Batch::of(&[]));
+        for _ in 0..5 {
+            cluster.write();
+            confirmed.push((cluster.now_ms, cluster.log.hash()));
+        }
+        cluster.now_ms = cluster.now_ms.max(cluster.frozen_until_ms);
+        world.round(&mut host);
+    }
+    for (at_ms, hash) in confirmed {
+        let (log, _) = world.extract(Target::Time(at_ms)).expect("the archive is sound");
+        assert!(log.hash() == hash, "an extract lacks a write that was confirmed before its time");
     }
 }
 

@@ -22,6 +22,9 @@ use crate::model::directed::ballot;
 use crate::model::ground;
 use crate::rng::SimRng;
 
+/// How long it takes to choose a slot.
+const SLOT_MS: u64 = 10;
+
 /// Objects with their times.
 pub(super) struct SimBucket {
     pub(super) objects: RefCell<BTreeMap<String, (Bytes, u64)>>,
@@ -103,6 +106,10 @@ pub(super) struct Cluster {
     pub(super) log: StateMachine,
     pub(super) deleted: Slot,
     pub(super) now_ms: u64,
+    /// Until this time, the learner that serves the archivers is frozen, and applies no slots.
+    pub(super) frozen_until_ms: u64,
+    /// How far the clock of that learner is ahead.
+    pub(super) learner_ahead_ms: u64,
     /// How many of 100 responses break off.
     pub(super) faults: u32,
     /// The highest slot that an archiver has reported.
@@ -117,9 +124,20 @@ impl Cluster {
         let epoch = Epoch { cluster: rng.random::<u64>().to_string(), ..ground::epoch() };
         let log = log.unwrap_or_else(|| StateMachine::new(epoch.limits));
         let (session, deleted) = (SessionId(Uuid::from_u128(rng.random())), log.slot());
-        let (slots, faults, reported) = Default::default();
-        let mut cluster =
-            Self { epoch, slots, log, deleted, now_ms, faults, reported, session, rng };
+        let (slots, faults, reported, frozen_until_ms, learner_ahead_ms) = Default::default();
+        let mut cluster = Self {
+            epoch,
+            slots,
+            log,
+            deleted,
+            now_ms,
+            frozen_until_ms,
+            learner_ahead_ms,
+            faults,
+            reported,
+            session,
+            rng,
+        };
         let raise = Operation::RaiseFormat { version: FormatVersion::NEWEST };
         let commands = [raise, Operation::Open].map(|it| cluster.command(it));
         cluster.choose(Batch::of(&commands));
@@ -139,7 +157,7 @@ impl Cluster {
             };
             commands.push(self.command(operation));
         }
-        self.choose(Batch::of(&commands));
+        self.choose_stamped(&commands);
     }
 
     /// Chooses a slot with three transfers. Each is sent twice, and a few are declined.
@@ -155,14 +173,21 @@ impl Cluster {
                 [(); 2].map(|()| self.command(Operation::Keys { request: request.clone() })),
             );
         }
-        self.choose(Batch::of(&commands));
+        self.choose_stamped(&commands);
+    }
+
+    /// Chooses a slot of writes, which the leader stamps just before. An empty slot has no stamp.
+    fn choose_stamped(&mut self, commands: &[Command]) {
+        let stamp_ms = (!commands.is_empty()).then_some(self.now_ms + SLOT_MS);
+        self.choose(Batch::stamped(commands, stamp_ms));
     }
 
     pub(super) fn choose(&mut self, batch: Batch) {
-        self.now_ms += 10;
+        self.now_ms += SLOT_MS;
         let delivered =
             self.log.deliver(self.log.slot().next(), ballot(5), batch).expect("it is ours");
-        let entry = StoredEntry::from(&Entry { delivered, at_ms: self.now_ms });
+        let at_ms = self.now_ms.max(self.frozen_until_ms) + self.learner_ahead_ms;
+        let entry = StoredEntry::from(&Entry { delivered, at_ms });
         self.slots.insert(entry.slot, (entry, self.log.clone()));
     }
 
@@ -193,7 +218,8 @@ impl Cluster {
 
     fn head(&mut self) -> Head {
         self.now_ms += 1;
-        Head::of(&self.epoch, &self.log, self.now_ms).anchored(self).expect("it is in memory")
+        let at_ms = self.now_ms + self.learner_ahead_ms;
+        Head::of(&self.epoch, &self.log, at_ms).anchored(self).expect("it is in memory")
     }
 
     fn entries_after(&self, slot: Slot) -> Vec<StoredEntry> {
