@@ -203,7 +203,7 @@ events:
 
 # The archive that `paxosd archive run` writes.
 # backup:
-  # max_age_s: 120              # warn if it was last complete longer ago; by default never
+  # max_age_s: 120              # warn if it is older, or if no archiver has reported
 
 # How large transactions may be. More than this needs format version 8.
 # txn:

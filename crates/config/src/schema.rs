@@ -470,7 +470,8 @@ section! {
     /// The archive that `paxosd archive run` writes.
     Backup {
         /// `paxosd why` and an alert warn if the continuous backup (the archive) lags behind the
-        /// cluster by more than this many seconds. 0 disables the warning.
+        /// cluster by more than this many seconds. With 0, they warn only once an archiver has
+        /// reported, after 120 seconds, or later if the archiver's interval is long.
         max_age_s: u64 = 0, [0..=31_536_000], now;
     }
 }

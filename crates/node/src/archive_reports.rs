@@ -11,10 +11,15 @@ use tokio::task::spawn_blocking;
 use super::Shared;
 use super::clock::sleep_until_next_second;
 use super::gossip::{Call, GossipHandle};
+use super::metrics::ArchiverInterval;
 
 /// The gossip key for the archiver's progress report. The value includes the cluster's identity,
 /// because a restored cluster has no archive yet and must ignore the reports of its predecessor.
 const REPORT_GOSSIP_KEY: &str = "archive";
+
+/// The gossip key for the interval of the archiver with the newest report. The value includes the
+/// cluster's identity too.
+const INTERVAL_GOSSIP_KEY: &str = "archive_interval";
 
 /// On a learner, starts the task that exchanges the archivers' progress reports by gossip.
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
@@ -29,7 +34,7 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
 /// saves the merged summary when it changes. Returns only when the node stops.
 async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()> {
     let reports = shared.metrics.archive();
-    let mut published = [0; 3];
+    let mut published = ([0; 3], ArchiverInterval::default());
     loop {
         sleep_until_next_second().await;
         let Some(cluster) = shared.cluster.founded() else { continue };
@@ -41,11 +46,23 @@ async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()>
             if let Some((_, summary)) = gossiped.filter(|entry: &(u64, _)| entry.0 == cluster.0) {
                 reports.on_summary(summary, shared.clock.unix_ms());
             }
+            let gossiped = node
+                .metadata
+                .get(INTERVAL_GOSSIP_KEY)
+                .and_then(|entry| serde_json::from_str(entry).ok());
+            if let Some((_, interval)) = gossiped.filter(|entry: &(u64, _)| entry.0 == cluster.0) {
+                reports.on_interval(interval, shared.clock.unix_ms());
+            }
         }
-        if reports.summary() != published {
-            published = reports.summary();
-            let text = serde_json::to_string(&(cluster.0, published)).ok()?;
-            gossip.0.send(Call::Publish(vec![(REPORT_GOSSIP_KEY, text)])).await.ok()?;
+        let current = (reports.summary(), reports.interval());
+        if current != published {
+            published = current;
+            let (summary, interval) = current;
+            let entries = vec![
+                (REPORT_GOSSIP_KEY, serde_json::to_string(&(cluster.0, summary)).ok()?),
+                (INTERVAL_GOSSIP_KEY, serde_json::to_string(&(cluster.0, interval)).ok()?),
+            ];
+            gossip.0.send(Call::Publish(entries)).await.ok()?;
             let reports = reports.clone();
             spawn_blocking(move || reports.save());
         }

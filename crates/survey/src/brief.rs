@@ -103,7 +103,8 @@ pub struct Brief {
     pub archive: Option<Archived>,
     /// The newest report for each archive.
     pub archives: Vec<Destination>,
-    /// The setting `backup.max_age_s`.
+    /// How old the archive may be, in seconds: the setting `backup.max_age_s`, or else a limit that
+    /// fits the archiver that has reported. 0 if no archive is expected.
     pub archive_max_age_s: u64,
     /// The memory and the disk space that the node has and needs.
     pub capacity: Capacity,

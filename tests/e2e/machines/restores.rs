@@ -180,9 +180,10 @@ fn a_dead_archiver_is_missed_by_later_members_until_it_is_retired() {
     group.why("paxosd archive retire");
     let at = calling(&group);
     let run = |site: &Site, line: &str| site.run_after(&at, line);
-    group.site.wait("it is only a note", || run(&group.site, "why").status.success());
+    assert!(!run(&group.site, "why").status.success());
     let check = format!("archive check {ARCHIVE}");
-    assert!(sh(&group.site, &format!("{at}; paxosd {check}")).contains("lose the newer writes"));
+    let late = run(&group.site, &check);
+    assert!(!late.status.success() && text(&late).contains("lose the newer writes"), "{late:?}");
 
     group.stop_all();
     let line = format!("etcd {}", group.members[0].flags);

@@ -21,7 +21,7 @@ use paxosd_node::client::LocalLearner;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::clock::Clock;
 use paxosd_node::learner::{LearnerHandle, Start};
-use paxosd_node::metrics::Metrics;
+use paxosd_node::metrics::{ArchiverInterval, Metrics};
 use paxosd_node::{Settings, Streams};
 use paxosd_storage::{PartsLeft, Reader};
 use serde_json::json;
@@ -84,7 +84,13 @@ impl ArchiveService {
     pub(crate) async fn stream_chain_base(&self) -> HttpResult {
         let learner = self.caught_up_learner().await?;
         let permit = backup::acquire_backup_permit(&self.local_learner, learner)?;
-        let (head, contents, state) = backup::current_position_and_snapshot(learner, true).await?;
+        // The first wait may have been long. Date the base after it, and wait again, so that the
+        // base has all writes before its time and hardly any later one.
+        let at_ms = self.clock.unix_ms();
+        self.caught_up_learner().await?;
+        let (mut head, contents, state) =
+            backup::current_position_and_snapshot(learner, true).await?;
+        head.at_ms = at_ms;
         if contents.format < FormatVersion::VOLUMES {
             return Err(backup_unavailable("an archive needs format version 7"));
         }
@@ -114,11 +120,15 @@ impl ArchiveService {
             Problem::bad_request("Bad query").hint("only the archiver makes this call")
         })?;
         let age_ms: Option<u64> = query.parse("age_ms")?;
+        let interval_ms: Option<u64> = query.parse("interval_ms")?;
         let learner = self.caught_up_learner().await?;
         let permit = self.increment_permits.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| backup_unavailable("it is serving too many archivers at once"))?;
-        let (head, contents, _) = backup::current_position_and_snapshot(learner, false).await?;
+        let (mut head, contents, _) = backup::current_position_and_snapshot(learner, false).await?;
+        // The learner is only known to have the writes from before the request. It may have been
+        // frozen or cut off since it caught up.
+        head.at_ms = received_at_ms;
         let continuation = read_stored_log(learner, contents.slot, move |log| {
             let head = head.anchored(log)?;
             Ok(head.follows(tip, log)?.then(|| (head, log.start.marks.before(tip.slot.next()))))
@@ -137,6 +147,11 @@ impl ArchiveService {
                 .unwrap_or_default();
             let reports = self.metrics.archive().clone();
             reports.on_report_of(&String::from_utf8_lossy(&url), tip.slot, age_ms, received_at_ms);
+            // An archiver of version 0.5.0 does not send its interval. But the age is the time
+            // since its previous round, and it at most doubles that time for the next round.
+            let interval_ms = interval_ms.unwrap_or(age_ms.saturating_mul(2));
+            let as_of_ms = received_at_ms.saturating_sub(age_ms);
+            reports.on_interval(ArchiverInterval { as_of_ms, interval_ms }, received_at_ms);
             spawn_blocking(move || reports.save());
         }
         let source = BackupParts::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));

@@ -160,7 +160,7 @@ impl AdminService {
             twins: shared.links.twins().all(),
             archive: archive.newest(now_ms),
             archives: archive.destinations(now_ms),
-            archive_max_age_s: shared.config().backup.max_age_s,
+            archive_max_age_s: archive.age_limit_s(shared.config().backup.max_age_s, now_ms),
             capacity,
             files,
             limits: self.shared_limit_usage(),

@@ -19,7 +19,9 @@ impl AdminService {
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());
         metrics.slowness().update(&self.shared);
-        metrics.archive().max_age_s.set(self.shared.config().backup.max_age_s);
+        let archive = metrics.archive();
+        let setting_s = self.shared.config().backup.max_age_s;
+        archive.max_age_s.set(archive.age_limit_s(setting_s, self.shared.clock.unix_ms()));
         gauges.format_version_allowed.set(self.shared.config().cluster.format_max);
         let leader = self.shared.leader_node();
         gauges.has_leader.set(i64::from(leader.is_some()));

@@ -14,6 +14,7 @@ use paxosd_storage::replace_file;
 use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use serde::{Deserialize, Serialize};
 
 /// The file in a learner's directory that keeps the archivers' progress reports across restarts.
 const REPORTS_FILE: &str = "archives.json";
@@ -21,6 +22,16 @@ const REPORTS_FILE: &str = "archives.json";
 /// The file that stores a cutoff time. The archivers' progress reports up to that time are ignored,
 /// because an operator has retired the archive.
 const RETIREMENT_TIME_FILE: &str = "archives-retired";
+
+/// The file that keeps the newest [`ArchiverInterval`] across restarts.
+const INTERVAL_FILE: &str = "archives-interval";
+
+/// Without the setting `backup.max_age_s`, an archive is never late before it is this old.
+const DEFAULT_AGE_LIMIT_MIN_S: u64 = 120;
+/// The part of the default age limit that allows for slow uploads and for a change of the learner.
+const DEFAULT_AGE_LIMIT_MARGIN_S: u64 = 60;
+/// The longest interval that `paxosd archive run` accepts.
+const ARCHIVER_INTERVAL_MS_MAX: u64 = 3_600_000;
 
 /// The maximum number of archive URLs that a learner remembers.
 const ARCHIVE_URLS_MAX: usize = 8;
@@ -31,6 +42,15 @@ const URL_CHARS_MAX: usize = 1024;
 /// and its last slot.
 type ReportsByUrl = BTreeMap<String, (u64, u64)>;
 
+/// How often the archiver with the newest report uploads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiverInterval {
+    /// The time of that report, in milliseconds since 1970.
+    pub as_of_ms: u64,
+    /// The longest time between two uploads.
+    pub interval_ms: u64,
+}
+
 /// The progress reports of archivers, the processes that continuously back up the log, and the
 /// gauges that show them.
 #[derive(Debug, Clone, Default)]
@@ -39,10 +59,11 @@ pub struct ArchiveMetrics {
     /// The time up to which the newest archive is complete, in seconds since 1970; 0 before the
     /// first report.
     complete_as_of_s: Gauge<u64, AtomicU64>,
-    /// The setting `backup.max_age_s`.
+    /// The result of [`ArchiveMetrics::age_limit_s`].
     pub max_age_s: Gauge<u64, AtomicU64>,
     /// The newest progress report for each archive URL.
     reports: Arc<Mutex<ReportsByUrl>>,
+    interval: Arc<Mutex<ArchiverInterval>>,
     /// Reports up to this time, in milliseconds since 1970, are retired: they are ignored even if
     /// another learner gossips them again.
     reports_ignored_through_ms: Arc<AtomicU64>,
@@ -59,6 +80,8 @@ impl ArchiveMetrics {
         if let Some(&(complete_ms, slot)) = self.reports.lock().values().max() {
             self.update_gauges(Slot::new(slot), 0, complete_ms);
         }
+        let interval = fs::read(dir.join(INTERVAL_FILE)).unwrap_or_default();
+        *self.interval.lock() = serde_json::from_slice(&interval).unwrap_or_default();
         let retired = fs::read_to_string(dir.join(RETIREMENT_TIME_FILE)).unwrap_or_default();
         self.discard_reports_through(retired.parse().unwrap_or(0));
         *self.file.lock() = Some(dir.join(REPORTS_FILE));
@@ -71,6 +94,7 @@ impl ArchiveMetrics {
         let metrics = Self::default();
         metrics.load_and_persist_in(dir);
         metrics.on_report_of("", Slot::ZERO, 0, now_ms);
+        metrics.on_interval(ArchiverInterval { as_of_ms: now_ms, interval_ms: 0 }, now_ms);
         metrics.save();
     }
 
@@ -89,7 +113,9 @@ impl ArchiveMetrics {
                 at_ms.to_string().as_bytes(),
             ),
         };
-        if let Err(error) = replace_file(file, &json).and(retired) {
+        let interval = serde_json::to_vec(&self.interval()).unwrap_or_default();
+        let interval = replace_file(&file.with_file_name(INTERVAL_FILE), &interval);
+        if let Err(error) = replace_file(file, &json).and(retired).and(interval) {
             tracing::debug!(%error, "cannot save the reports of archivers");
         }
     }
@@ -105,6 +131,37 @@ impl ArchiveMetrics {
         *known = (now_ms.saturating_sub(age_ms), slot.get()).max(*known);
         let oldest = reports.values().min().copied().filter(|_| reports.len() > ARCHIVE_URLS_MAX);
         reports.retain(|_, report| Some(*report) != oldest);
+    }
+
+    /// Records the interval of an archiver, unless that of a newer report is known. Times that are
+    /// in the future at `now_ms` come from a clock that was ahead, and do not count.
+    pub fn on_interval(&self, interval: ArchiverInterval, now_ms: u64) {
+        let mut known = self.interval.lock();
+        let is_newer = known.as_of_ms < interval.as_of_ms || known.as_of_ms > now_ms;
+        if is_newer && interval.as_of_ms <= now_ms {
+            *known = interval;
+        }
+    }
+
+    /// Returns the newest known interval of an archiver.
+    pub(crate) fn interval(&self) -> ArchiverInterval {
+        *self.interval.lock()
+    }
+
+    /// Returns how many seconds old the archive may be, or 0 if no archive is expected. `setting_s`
+    /// is `backup.max_age_s`. Without it, an archive is expected once an archiver has reported.
+    #[must_use]
+    pub fn age_limit_s(&self, setting_s: u64, now_ms: u64) -> u64 {
+        if setting_s > 0 || self.newest(now_ms).is_none() {
+            return setting_s;
+        }
+        let [complete_ms, ..] = self.summary();
+        let known = self.interval();
+        // A learner of version 0.5.0 passes reports on without their interval.
+        let interval_ms = if known.as_of_ms >= complete_ms { known.interval_ms } else { u64::MAX };
+        let interval_s = interval_ms.min(ARCHIVER_INTERVAL_MS_MAX).div_ceil(1000);
+        // Each round reports the previous round, so a report is up to two intervals old.
+        DEFAULT_AGE_LIMIT_MIN_S.max(2 * interval_s + DEFAULT_AGE_LIMIT_MARGIN_S)
     }
 
     /// Discards all progress reports that archivers have sent so far, and ignores them if they are
@@ -191,7 +248,7 @@ impl ArchiveMetrics {
         );
         registry.register(
             "archive_max_age_seconds",
-            "The setting backup.max_age_s",
+            "How old the archive may be; 0 if none is expected",
             self.max_age_s.clone(),
         );
     }
@@ -215,6 +272,26 @@ mod tests {
         restarted.on_summary(sleeper.summary(), 20_000);
         sleeper.on_summary(restarted.summary(), 20_000);
         assert_eq!([restarted, sleeper].map(|it| it.newest(20_000)), [None; 2]);
+    }
+
+    #[test]
+    fn the_age_limit_follows_the_interval_of_the_newest_report_until_it_is_retired() {
+        let dir = tempfile::tempdir().unwrap();
+        let [metrics, restarted] = <[ArchiveMetrics; 2]>::default();
+        metrics.load_and_persist_in(dir.path());
+        assert_eq!([0, 30].map(|setting_s| metrics.age_limit_s(setting_s, 5000)), [0, 30]);
+        for (as_of_ms, interval_ms, limit_s) in [(10_000, 10_000, 120), (20_000, 600_000, 1260)] {
+            metrics.on_report_of("/a", Slot::FIRST, 0, as_of_ms);
+            assert_eq!(metrics.age_limit_s(0, as_of_ms), 7260, "the interval is not known yet");
+            metrics.on_interval(ArchiverInterval { as_of_ms, interval_ms }, as_of_ms);
+            assert_eq!(metrics.age_limit_s(0, as_of_ms), limit_s);
+        }
+        metrics.save();
+        restarted.load_and_persist_in(dir.path());
+        restarted.on_interval(ArchiverInterval { as_of_ms: 10_000, interval_ms: 10_000 }, 30_000);
+        assert_eq!([0, 30].map(|setting_s| restarted.age_limit_s(setting_s, 30_000)), [1260, 30]);
+        restarted.retire(30_000);
+        assert_eq!(restarted.age_limit_s(0, 30_000), 0);
     }
 
     #[test]

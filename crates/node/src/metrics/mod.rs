@@ -32,7 +32,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-pub use self::archive::ArchiveMetrics;
+pub use self::archive::{ArchiveMetrics, ArchiverInterval};
 pub use self::capacity::CapacityGauges;
 use self::controller::ControllerMetrics;
 use self::durations::{DurationHistogram, LastSyncs};

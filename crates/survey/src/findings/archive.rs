@@ -1,5 +1,4 @@
-//! Findings about an archive that is older than `backup.max_age_s` allows, or whose archiver has
-//! stopped.
+//! The finding about an archive that has fallen behind, for example because its archiver has died.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,11 +6,7 @@ use std::collections::BTreeSet;
 use paxosd_core::types::Role;
 
 use super::{ClusterView, Kind, finding};
-use crate::cluster::{Archived, Destination, Finding, Severity};
-
-/// If `backup.max_age_s` is not set, an archive (continuous backup) is reported with the severity
-/// `Info` once it is older than this many seconds and lacks newer slots.
-const ARCHIVE_AGE_FOR_INFO_FINDING_S: u64 = 600;
+use crate::cluster::{Archived, Destination, Finding};
 
 impl ClusterView<'_> {
     /// Returns the newest progress report that any learner has from an archiver, the process that
@@ -31,36 +26,20 @@ impl ClusterView<'_> {
         all.into_iter().filter(|destination| named.insert(&destination.url)).cloned().collect()
     }
 
-    /// Reports an archive (continuous backup) that is older than `backup.max_age_s` allows.
+    /// Reports an archive (continuous backup) that is older than the learners allow.
     pub(super) fn archive_late_finding(&self) -> Option<Finding> {
         let limits = self
             .with_role(Role::Learner)
             .filter_map(|learner| Some(learner.state()?.archive_max_age_s));
-        let Some(max_age_s) = limits.max().filter(|limit| *limit > 0) else {
-            return self.archiver_stopped_finding();
-        };
+        let max_age_s = limits.max().filter(|limit| *limit > 0)?;
         let state = match self.newest_archive_report() {
             Some(archived) if archived.age_s <= max_age_s => return None,
             Some(archived) => archived.sentence(),
             None => "No archiver has reported a complete archive.".to_owned(),
         };
         let text = format!("{state} A restore would lose the newer writes.");
-        let advice = "Start `paxosd archive run URL`. If it runs, its log says what fails.";
+        let advice = "Start `paxosd archive run URL`. If it runs, its log says what fails. If you \
+                      no longer need the archive, run `paxosd archive retire`.";
         Some(finding(Kind::ArchiveLate, &[], text, advice))
-    }
-
-    /// Reports an archive (continuous backup) that has not followed the log for a long time.
-    fn archiver_stopped_finding(&self) -> Option<Finding> {
-        let slot = self
-            .with_role(Role::Learner)
-            .filter_map(|learner| learner.state()?.delivered_slot)
-            .max()?;
-        let archived = self
-            .newest_archive_report()
-            .filter(|report| report.age_s > ARCHIVE_AGE_FOR_INFO_FINDING_S && report.slot < slot)?;
-        let text = format!("{} A restore would lose the newer writes.", archived.sentence());
-        let advice = "Start `paxosd archive run URL`. If you no longer need the archive, run \
-                      `paxosd archive retire`.";
-        Some(Finding { severity: Severity::Info, ..finding(Kind::ArchiveLate, &[], text, advice) })
     }
 }

@@ -1,6 +1,7 @@
 //! Continuous backup. `machines/archive.rs` follows the manual.
 
 mod fake;
+mod outages;
 mod stores;
 pub(crate) mod tools;
 

@@ -45,6 +45,14 @@ impl Running {
         }
     }
 
+    pub(super) fn pause(&self) {
+        self.0.signal(Signal::STOP);
+    }
+
+    pub(super) fn resume(&self) {
+        self.0.signal(Signal::CONT);
+    }
+
     /// An archiver stores a last increment then.
     pub(crate) fn stop(mut self) {
         assert!(self.0.end(Signal::TERM).success(), "{}", self.log());

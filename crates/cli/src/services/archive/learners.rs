@@ -192,9 +192,12 @@ impl Learners for LearnersClient<'_> {
     fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<ResponseReader>> {
         let round_at = self.round_started_at;
         let to = URL_SAFE_NO_PAD.encode(&self.archive_url);
+        let interval_ms = self.args.interval_ms;
         let path = || {
             let age_ms = age_ms.map(|age| u128::from(age) + round_at.elapsed().as_millis());
-            let report = age_ms.map_or_default(|age_ms| format!("&age_ms={age_ms}&to={to}"));
+            let report = age_ms.map_or_default(|age_ms| {
+                format!("&age_ms={age_ms}&interval_ms={interval_ms}&to={to}")
+            });
             format!("/backup/increment?after={tip}{report}")
         };
         self.request_from_any_learner(path, FIRST_ATTEMPT_TIMEOUT, LEARNER_RESPONSE_TIMEOUT)

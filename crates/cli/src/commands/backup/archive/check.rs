@@ -6,7 +6,7 @@ use std::path::Path;
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{Target, is_drill};
 use paxosd_core::types::Role;
-use paxosd_survey::cluster::{Finding, Severity};
+use paxosd_survey::cluster::Finding;
 use paxosd_survey::{Cluster, Kind};
 
 use crate::args::MomentArgs;
@@ -82,23 +82,18 @@ fn may_be_restored_from(cluster: &Cluster, archived: &str) -> bool {
     cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
-/// Fails if the cluster reports that its archiver is late, and a learner has slots after `end`, the
-/// last slot in the archive. If the cluster's report is merely informational, only prints a
-/// warning.
+/// Fails if the cluster reports that its archiver is late. An archiver that has not reported yet
+/// counts as late only if a learner has slots after `end`, the last slot in the archive.
 fn check_archiver_not_late(cluster: &Cluster, end: u64) -> Result<(), Failure> {
     let has_more =
         cluster.nodes.iter().any(|node| node.role == Role::Learner && node.slot > Some(end));
-    let late = cluster
-        .findings
-        .iter()
-        .find(|finding| has_more && finding.kind == Kind::ArchiveLate.word());
-    let Some(Finding { severity, text, advice, .. }) = late else { return Ok(()) };
-    let failure = Failure::new(Exit::Error, printable(text)).hint(printable(advice));
-    if *severity != Severity::Info {
-        return Err(failure);
+    let late = cluster.findings.iter().find(|finding| finding.kind == Kind::ArchiveLate.word());
+    match late.filter(|_| has_more || cluster.archive.is_some()) {
+        Some(Finding { text, advice, .. }) => {
+            Err(Failure::new(Exit::Error, printable(text)).hint(printable(advice)))
+        }
+        None => Ok(()),
     }
-    output::print_to_stderr(&format!("warning: {failure}"));
-    Ok(())
 }
 
 /// Returns the id that the cluster got when it was founded.
