@@ -114,6 +114,29 @@ fn a_snapshot_that_cannot_be_restored_leaves_nothing_and_says_what_to_do() {
     refused(&cluster, &file, 4, "needs format version 7");
 }
 
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn a_snapshot_says_that_it_lacks_the_list_and_etcd_still_restores_it() {
+    without_tls("certificates would need a file for etcdctl");
+    let old = crate::keys::commands::start();
+    let order = json!({ "key": "orders/17", "value": "paid" });
+    let txn = json!({ "then": [{ "put": order }, { "append": order }] });
+    assert_eq!(old.client(1).post("/txn", &txn).unwrap().status, 200);
+    let file = save(&old, old.node("client1").api_port, "paxosd.db");
+    let new = Cluster::prepare(|_| {});
+
+    let refused = restore(&new, &file, &[]);
+
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(4) && said.contains("had 1 value"), "{said}");
+    assert!(done(&restore(&new, &file, &["--without-list"])).contains("1 key"));
+    let etcd = Etcd::restored(&file);
+    assert_eq!(keys(&etcd).unwrap().len(), 1);
+    // That etcd has no list, so its own snapshots are whole.
+    let next = Cluster::prepare(|_| {});
+    done(&restore(&next, &save(&next, etcd.port(), "etcd.db"), &[]));
+}
+
 fn restore(cluster: &Cluster, file: &Path, options: &[&str]) -> Output {
     paxosd(cluster, "restore", file, &[&["--name", "learner1"], options].concat())
 }
