@@ -51,7 +51,7 @@ spec:
         - name: paxosd
           image: paxos-node:latest
           imagePullPolicy: IfNotPresent
-          args: [restore, /backup/paxosd.backup, --skip-to=auto]
+          args: [restore, /backup/paxosd.backup]
           env:
             - name: PAXOSD_NAME
               value: learner1

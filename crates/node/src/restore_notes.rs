@@ -1,4 +1,5 @@
-//! What a learner knows about earlier restores on its machine, for the log and for `paxosd why`.
+//! What a learner knows about earlier restores on its machine. After a failed restore, it must not
+//! form an empty cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ pub struct RestoreNotes {
     pub inputs: RestoreInputs,
     /// Whether the learner had data at its start, restored or not.
     pub(crate) had_data: bool,
-    /// The file which records that the learner started without data after a failed restore.
+    /// The file which records a failed restore, if it existed at the start.
     failure: Option<PathBuf>,
 }
 
@@ -22,32 +23,35 @@ impl RestoreNotes {
     /// Reads the notes of the learner in `node_dir`, and logs a failed restore. `stored` is the
     /// epoch in the learner's log, or `None` if the learner has no data. Blocks.
     pub(crate) fn load(data_dir: &Path, node_dir: &Path, stored: Option<&Epoch>) -> Self {
-        let failure = restore_notes::failure_at_start(data_dir, stored.is_some());
-        if let Some(note) = &failure {
-            warn!(
-                note = %note.display(),
-                "a restore on this machine has failed, so the cluster may be empty and without \
-                 its users; stop all nodes and restore again, or delete the note"
-            );
-        }
         let is_waiting = stored.is_some_and(|epoch| !epoch.has_members());
         let inputs =
             if is_waiting { restore_notes::load_inputs(node_dir) } else { RestoreInputs::new() };
-        Self { inputs, had_data: stored.is_some(), failure }
+        let failure = restore_notes::failure(data_dir);
+        let notes = Self { inputs, had_data: stored.is_some(), failure };
+        if notes.had_data {
+            notes.forget_failure();
+        }
+        if let Some(note) = notes.failure() {
+            warn!(
+                note = %note.display(),
+                "a restore on this machine has failed, so no empty cluster is formed; stop the \
+                 nodes and restore again, or delete the note and restart them"
+            );
+        }
+        notes
     }
 
-    /// Returns the note about a failed restore, unless the operator has deleted it.
+    /// Returns the note about a failed restore, if the learner has started without data after one.
+    /// Such a learner only joins a cluster that has data.
     #[must_use]
     pub fn failure(&self) -> Option<&Path> {
-        self.failure.as_deref().filter(|note| note.exists())
+        self.failure.as_deref().filter(|_| !self.had_data)
     }
 
-    /// Forgets a failed restore if `epoch` is the first one of a restored cluster. The restore has
-    /// then succeeded on another machine.
-    pub(crate) fn on_epoch(&self, epoch: &Epoch) {
-        let is_restored = epoch.succession.is_some_and(|succession| succession.number == 1);
+    /// Deletes the note about a failed restore. Call this when the learner has a cluster, whose
+    /// data has then come in another way.
+    pub(crate) fn forget_failure(&self) {
         if let Some(data_dir) = self.failure.as_deref().and_then(Path::parent)
-            && is_restored
             && let Err(error) = restore_notes::clear_failure(data_dir)
         {
             warn!(%error, "the note about a failed restore stays");

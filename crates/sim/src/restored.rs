@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
-use paxosd_core::backup::{Backup, Contents, Continuation, end_part, load, slots_part};
+use paxosd_core::backup::{
+    Authentication, Backup, Choices, Contents, Facts, Indices, Plan, Revisions, end_part, load,
+    slots_part,
+};
 use paxosd_core::paxos::log_file::{Entry, LogFile, StoredEntry};
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{
@@ -43,20 +46,35 @@ impl World {
             entries.push(deliver(&mut log, operation));
         }
         let backup = backup_of(&log, &entries, self.options.limits);
-        let skips = rng.random_bool(0.5);
-        let skip_to = skips.then(|| log.index().plus(rng.random_range(2..=SKIPPED_MAX)));
-        let continuation = Continuation { skip_to, keeps_revisions: rng.random_bool(0.2) };
-        // Some operators name a revision that callers have seen, on either side of the two rates.
+        let backup = Backup::open(&backup[..]).expect("the backup is whole");
+        let is_named = rng.random_bool(0.5);
+        let skip_to = is_named.then(|| log.index().plus(rng.random_range(2..=SKIPPED_MAX)));
+        let revisions = if rng.random_bool(0.2) { Revisions::Keep } else { Revisions::Skip };
+        // Some restores find old data that is ahead of the clock, on either side of the two rates.
         let seen = [0, 0, 1 << 44, 1 << 48].get(rng.random_range(0..4_usize)).copied();
-        let seen = Revision::new(seen.unwrap_or(0));
-        entries.extend(continuation.deliver_above(&mut log, seen, 0));
-        let answered = skip_to.map_or(log.index(), Index::previous);
+        let seen = seen.unwrap_or(0);
+        let unnamed = if rng.random_bool(0.2) { Indices::Keep } else { Indices::Skip };
+        let indices = skip_to.map_or(unnamed, Indices::SkipTo);
+        let index = Index::new(if indices == Indices::Skip { seen } else { 0 });
+        let old = Facts { index, revision: Revision::new(seen), ..Facts::default() };
+        let choices = Choices { indices, revisions, ..Choices::default() };
+        let plan = Plan::decide(
+            choices,
+            &Facts::of(&log),
+            std::slice::from_ref(&old),
+            Authentication::Users,
+        );
+        let plan = plan.expect("the choices are valid");
+        entries.extend(plan.apply(CLUSTER, backup.contents(), &mut log, 0).1);
+        // Another cluster began with the same backup a moment ago, and had the same callers.
+        let elsewhere = plan.jump.and_then(|jump| jump.index_at(CLOCK_MS - 1));
+        let elsewhere = elsewhere.filter(|_| seen == 0).unwrap_or_default();
+        let answered = skip_to.map_or(log.index(), Index::previous).max(old.index).max(elsewhere);
         let Some(node) = self.nodes.get(&learner.node()) else { return };
         let mut files = SimStorage(Rc::clone(&node.disk));
         let id = node.disk.borrow().id;
         let (store, _) = LogFile::open(id, files.clone(), None).expect("the disk is empty");
-        let backup = Backup::open(&backup[..]).expect("the backup is whole").continuing_above(seen);
-        let filled = load(store, &mut files, CLUSTER, backup, continuation, 0);
+        let filled = load(store, &mut files, CLUSTER, backup, &plan, 0);
         filled.expect("simulated files can be written");
         node.disk.borrow_mut().settle();
         let delivered: Vec<_> = entries.into_iter().map(|entry| entry.delivered).collect();
@@ -64,9 +82,9 @@ impl World {
             self.on_keys_delivered(slot);
         }
         self.oracle.on_restored(&delivered, answered);
-        if let Some(keys) = self.keys.as_mut().filter(|_| !continuation.keeps_revisions) {
-            // Another cluster began with the same backup a moment ago, and had the same callers.
-            keys.on_answered_elsewhere(log.jump().revision_at(CLOCK_MS - 1).max(seen));
+        let elsewhere = plan.jump.and_then(|jump| jump.revision_at(CLOCK_MS - 1));
+        if let Some((keys, revision)) = self.keys.as_mut().zip(elsewhere) {
+            keys.on_answered_elsewhere(revision.max(old.revision));
         }
     }
 

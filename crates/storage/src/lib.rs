@@ -29,6 +29,7 @@ mod incoming;
 pub mod member_table;
 mod name_files;
 mod old_data;
+mod old_learners;
 mod parallel_decode;
 mod quarantine;
 mod reader;
@@ -56,14 +57,13 @@ pub use identity::Identity;
 pub use incoming::Incoming;
 pub use name_files::{NameFile, NameFiles};
 pub use old_data::OldData;
+pub use old_learners::{find_learners, read_learner};
 pub use paxosd_core::backup::{
-    Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
-    values_part,
+    Backup, BackupError, Contents, end_part, slots_part, snapshot_part, values_part,
 };
 pub use quarantine::{has_quarantined_state, outvoted_folders, quarantined_snapshot};
 pub use reader::Reader;
 pub use recover::{Survivors, SurvivorsError};
-pub use restore::begin as begin_restore;
 pub use restore::{RestoreError, check_target, restore_directory};
 pub use scan::{PartsLeft, scan};
 pub use segments::Segments;

@@ -43,20 +43,33 @@ impl OldData {
         Ok(names)
     }
 
+    /// Checks that the directories in `data_dir` can be moved. Their nodes may still run.
+    ///
+    /// # Errors
+    /// When a directory is a link or a mount point. Moving such a directory would put the node's
+    /// new data on another disk.
+    pub fn check_movable(data_dir: &Path) -> Result<(), DiskError> {
+        Self::node_names(data_dir)?.iter().try_for_each(|name| {
+            let path = data_dir.join(name);
+            check_is_plain_subdirectory(&path, data_dir).map_err(DiskError::io("move", &path))
+        })
+    }
+
+    /// Returns an unused name for a folder in `dir` that receives what a restore replaces.
+    #[must_use]
+    pub fn new_folder(dir: &Path) -> PathBuf {
+        unused_numbered_folder(dir, OLD_FOLDER_PREFIX)
+    }
+
     /// Finds and locks the directories in `data_dir`, except those of the nodes named in `kept`.
     ///
     /// # Errors
-    /// When a node still runs, or a directory is a link or a mount point. Moving such a directory
-    /// would put the node's new data on another disk.
+    /// When a node still runs.
     pub fn lock(data_dir: &Path, kept: &[String]) -> Result<Self, DiskError> {
         let mut names = Self::node_names(data_dir)?;
         names.retain(|name| !kept.contains(name));
-        let mut locks = Vec::new();
-        for name in &names {
-            let path = data_dir.join(name);
-            locks.push(lock_shared(&path)?);
-            check_is_plain_subdirectory(&path, data_dir).map_err(DiskError::io("move", &path))?;
-        }
+        let locks = names.iter().map(|name| lock_shared(&data_dir.join(name)));
+        let locks = locks.collect::<Result<_, _>>()?;
         Ok(Self { data_dir: data_dir.to_owned(), names, _locks: locks })
     }
 
@@ -70,7 +83,7 @@ impl OldData {
         if self.names.is_empty() && !table_file.exists() {
             return Ok(None);
         }
-        let folder = unused_numbered_folder(&self.data_dir, OLD_FOLDER_PREFIX);
+        let folder = Self::new_folder(&self.data_dir);
         move_into(&self.data_dir, &self.names, &folder)?;
         rename_durably(table_file, &folder.join(table_file.file_name().unwrap_or_default()))?;
         Ok(Some(folder))

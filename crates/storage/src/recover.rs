@@ -13,6 +13,7 @@ use std::vec;
 
 use bytes::{Buf, Bytes};
 use paxosd_core::backup::votes::{OldVotes, Recovered};
+use paxosd_core::backup::{Facts, Indices};
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::acceptor::Acceptor;
 use paxosd_core::paxos::journal::{JournalError, Torn};
@@ -117,6 +118,10 @@ pub struct Survivors {
     /// The highest list index that a surviving learner has delivered. Later values are recovered
     /// from the votes of acceptors.
     pub delivered: Index,
+    /// The index of the first value that only acceptors have, if there is such a value.
+    pub first_undelivered: Option<Index>,
+    /// What a restore must know about the recovered state.
+    pub facts: Facts,
     /// How many slots could not be included in the backup, because earlier slots are lost.
     pub left_out: u64,
     /// How many recovered slots have votes from fewer acceptors than a quorum.
@@ -127,8 +132,8 @@ pub struct Survivors {
     contents: Contents,
     /// The learners whose logs are read, in slot order, each with the last slot taken from it.
     learners_to_read: Vec<(SurvivingLearner, Slot)>,
-    /// The entries that no learner has, which were recovered from the acceptors' votes. If the
-    /// operator asked to skip list indices, the first entry does that.
+    /// The entries that no learner has, which were recovered from the acceptors' votes. If list
+    /// indices are skipped before them, the first entry does that.
     undelivered: Vec<Entry>,
     /// Held only to keep the acceptors' directories locked.
     _acceptors: Vec<SurvivingAcceptor>,
@@ -136,17 +141,13 @@ pub struct Survivors {
 
 impl Survivors {
     /// Reads the surviving nodes in `places`, without modifying them. Each place is a node's
-    /// directory, or a directory that contains such directories. If `skip_to` is given, the values
-    /// that no learner has get indices from `skip_to` on.
+    /// directory, or a directory that contains such directories. `indices` says which indices the
+    /// values get that no learner has.
     ///
     /// # Errors
     /// When a directory cannot be read, the directories belong to different clusters, a majority of
-    /// the acceptors has survived, or `skip_to` is not above the learners' highest index.
-    pub fn find(
-        places: &[PathBuf],
-        skip_to: Option<Index>,
-        now_ms: u64,
-    ) -> Result<Self, SurvivorsError> {
+    /// the acceptors has survived, or `indices` names an index that a learner has used.
+    pub fn find(places: &[PathBuf], indices: Indices, now_ms: u64) -> Result<Self, SurvivorsError> {
         let mut learners = Vec::new();
         let mut acceptors = Vec::new();
         for directory in open_directories(places)? {
@@ -200,17 +201,24 @@ impl Survivors {
             |(learner, _)| learner.state_machine.clone(),
         );
         let delivered = state_machine.index();
-        if let Some(to) = skip_to.filter(|to| *to <= delivered) {
+        if let Indices::SkipTo(to) = indices
+            && to <= delivered
+        {
             return Err(SurvivorsError::Behind { newest: delivered, to });
         }
         let mut votes = OldVotes::of(epoch.clone());
         for acceptor in &mut acceptors {
             votes.add(acceptor.id, std::mem::take(&mut acceptor.records));
         }
-        let Recovered { entries: undelivered, last, without_quorum, left_out } =
-            votes.continue_log(&mut state_machine, skip_to, now_ms)?;
+        let Recovered { entries: undelivered, first_index, last, without_quorum, left_out } =
+            votes.continue_log(&mut state_machine, indices, now_ms)?;
         if last == Slot::ZERO {
             return Err(SurvivorsError::Nothing);
+        }
+        let mut facts = Facts::of(&state_machine);
+        if matches!(indices, Indices::SkipTo(_)) {
+            // The operator has named the higher indices, and no caller has seen them.
+            facts.index = delivered;
         }
         Ok(Self {
             learners: names,
@@ -220,15 +228,11 @@ impl Survivors {
             damaged,
             keys: state_machine.store().clone(),
             delivered,
+            first_undelivered: first_index,
+            facts,
             left_out,
             without_quorum,
-            contents: Contents {
-                epoch,
-                slot: state_machine.slot(),
-                index: state_machine.index(),
-                format: state_machine.format(),
-                hash: state_machine.hash(),
-            },
+            contents: Contents::of(epoch, &state_machine),
             learners_to_read,
             undelivered,
             _acceptors: acceptors,
@@ -428,6 +432,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::SystemTime;
 
+    use paxosd_core::backup::Plan;
     use paxosd_core::paxos::acceptor::Request;
     use paxosd_core::paxos::log_file::{Cut, Files as _, LogFile, snapshot_parts};
     use paxosd_core::paxos::message::ToAcceptor;
@@ -436,7 +441,7 @@ mod tests {
 
     use super::super::fixture::{LIMITS, ballot, deliver, node};
     use super::super::stopped_nodes::open_acceptor_journal;
-    use super::super::{Directory, Identity, restore_directory};
+    use super::super::{Directory, Identity, find_learners, read_learner, restore_directory};
     use super::*;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
@@ -538,7 +543,11 @@ mod tests {
 
         fn find_after(&self, skip_to: Option<u64>) -> Result<Survivors, SurvivorsError> {
             let place = self.dir.path().to_owned();
-            Survivors::find(&[place], skip_to.map(Index::new), SETTINGS.1)
+            Survivors::find(
+                &[place],
+                skip_to.map(Index::new).map_or(Indices::Keep, Indices::SkipTo),
+                SETTINGS.1,
+            )
         }
 
         /// Changes the last byte that a node has written to its journal.
@@ -584,8 +593,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         let identity = Identity { cluster: "new".to_owned(), node: node(7), role: Role::Learner };
-        restore_directory(&path, &identity, survivors.into_backup().unwrap(), None, SETTINGS)
-            .unwrap();
+        restore_directory(
+            &path,
+            &identity,
+            survivors.into_backup().unwrap(),
+            &Plan::default(),
+            SETTINGS,
+        )
+        .unwrap();
         let directory = Directory::open(&path, &identity).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
         let segments = directory.segments(SETTINGS.0).unwrap();
@@ -718,6 +733,30 @@ mod tests {
     }
 
     #[test]
+    fn by_default_such_values_get_the_same_unused_indices_at_any_time() {
+        let old = OldCluster::with(10);
+        old.learner(7, 0, 8);
+        old.votes(4, &[old.chosen(9)]);
+        for lost in ["acceptor5", "acceptor6"] {
+            old.lose(lost);
+        }
+        let find = |now_ms| Survivors::find(&[old.dir.path().to_owned()], Indices::Skip, now_ms);
+        let found = find(7).unwrap();
+        assert!(found.first_undelivered > Some(found.delivered.plus(1_000_000_000)));
+        assert_eq!(find(1_800_000_000_000).unwrap().contents(), found.contents());
+    }
+
+    #[test]
+    fn a_restore_reads_an_old_learner_with_the_votes_beside_it() {
+        let old = OldCluster::with(3);
+        old.learner(7, 0, 2);
+        old.votes(4, &[old.chosen(3)]);
+        let learner = old.dir.path().join("learner7");
+        assert_eq!(find_learners(old.dir.path()), std::slice::from_ref(&learner));
+        assert_eq!(read_learner(&learner).unwrap(), Some(Facts::of(&old.state_machine(3))));
+    }
+
+    #[test]
     fn the_old_data_is_not_changed() {
         let old = OldCluster::with(6);
         old.learner(7, 3, 5);
@@ -747,7 +786,7 @@ mod tests {
             old.lose(lost);
         }
         let place = old.dir.path().to_owned();
-        let found = Survivors::find(&[place.clone(), place], None, 7).unwrap();
+        let found = Survivors::find(&[place.clone(), place], Indices::Keep, 7).unwrap();
         let missing = [5, 6].map(|id| AcceptorId(node(id)));
         assert_eq!((found.acceptors, &found.missing[..]), ((1, 3), &missing[..]));
     }
@@ -760,7 +799,7 @@ mod tests {
         let path = old.dir.path().join("learner7");
         fs::remove_file(path.join("identity.json")).unwrap();
         for place in [old.dir.path(), &path] {
-            let error = Survivors::find(&[place.to_owned()], None, 7).unwrap_err();
+            let error = Survivors::find(&[place.to_owned()], Indices::Keep, 7).unwrap_err();
             assert_matches!(error, SurvivorsError::Unidentified { .. });
             assert!(error.to_string().contains("learner7 contains segments"), "{error}");
         }
@@ -788,10 +827,10 @@ mod tests {
         let other = OldCluster::with(3);
         other.learner(8, 0, 3);
         let places = [&old, &other].map(|it| it.dir.path().to_owned());
-        let error = Survivors::find(&places, None, 7).unwrap_err();
+        let error = Survivors::find(&places, Indices::Keep, 7).unwrap_err();
         assert_matches!(error, SurvivorsError::Strangers { .. });
         let empty = tempfile::tempdir().unwrap();
-        let error = Survivors::find(&[empty.path().to_owned()], None, 7).unwrap_err();
+        let error = Survivors::find(&[empty.path().to_owned()], Indices::Keep, 7).unwrap_err();
         assert_matches!(error, SurvivorsError::NoNode { .. });
         let running = open(old.dir.path(), 7, Role::Learner);
         let error = old.find().unwrap_err();

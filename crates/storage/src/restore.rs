@@ -10,12 +10,12 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use paxosd_core::backup::{Backup, BackupError, Continuation, LoadError, load};
+use paxosd_core::backup::{Backup, BackupError, LoadError, Plan, load};
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::journal::{JournalError, StorageError};
 use paxosd_core::paxos::log_file::LogFile;
-use paxosd_core::types::Index;
 
+use super::directory::LOCK_FILE;
 use super::durable::sync_directory;
 use super::identity::IDENTITY_FILE;
 use super::quarantine::{move_into, remove_folder};
@@ -30,8 +30,8 @@ const NAMES_ALLOWED_IN_EMPTY_DIRECTORY: [&str; 2] = [RESTORING_FOLDER, "lost+fou
 
 /// The name prefixes of the files and folders that a restore moves from its staging folder into the
 /// learner's directory. An interrupted restore may have left them there, without the identity file.
-const RESTORED_FILE_PREFIXES: [&str; 7] =
-    ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
+const RESTORED_FILE_PREFIXES: [&str; 6] =
+    ["checkpoint", "newest-segment-", "segments", "snapshots", "start", "values"];
 
 /// The reason why a restore failed. The directory then contains no usable part of the backup.
 #[derive(Debug, thiserror::Error)]
@@ -41,14 +41,6 @@ pub enum RestoreError {
     Occupied {
         /// The directory.
         path: PathBuf,
-    },
-    /// The index at which new values should begin is not above the highest index in the backup.
-    #[error("the backup has a value at index {newest}, so the next one cannot have index {to}")]
-    Behind {
-        /// The highest index of the backup.
-        newest: Index,
-        /// The index at which the operator asked new values to begin.
-        to: Index,
     },
     /// The backup cannot be used.
     #[error(transparent)]
@@ -74,19 +66,11 @@ impl From<LoadError> for RestoreError {
     }
 }
 
-/// Checks whether a backup with the highest index `newest` can be restored into the directory
-/// `path`. `skip_to` is the index requested for the first new value, if any.
+/// Checks whether a backup can be restored into the directory `path`.
 ///
 /// # Errors
-/// When the directory is not empty, or `skip_to` is not above `newest`.
-pub fn check_target(
-    path: &Path,
-    newest: Index,
-    skip_to: Option<Index>,
-) -> Result<(), RestoreError> {
-    if let Some(to) = skip_to.filter(|to| *to <= newest) {
-        return Err(RestoreError::Behind { newest, to });
-    }
+/// When the directory is not empty.
+pub fn check_target(path: &Path) -> Result<(), RestoreError> {
     if !is_empty_except_leftovers(path)? {
         return Err(RestoreError::Occupied { path: path.to_owned() });
     }
@@ -104,17 +88,15 @@ pub fn restore_directory<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
-    continuation: impl Into<Continuation>,
+    plan: &Plan,
     settings: (u64, u64),
 ) -> Result<Store, RestoreError> {
-    let continuation = continuation.into();
-    check_target(path, backup.contents().index, continuation.skip_to)?;
+    check_target(path)?;
     let is_new = !path.exists();
     let staging = path.join(RESTORING_FOLDER);
     begin(path)?;
     let (segment_bytes, now_ms) = settings;
-    let created =
-        create_learner_directory(&staging, identity, backup, continuation, segment_bytes, now_ms);
+    let created = create_learner_directory(&staging, identity, backup, plan, segment_bytes, now_ms);
     match &created {
         Ok(_) => {
             let mut files = list_names(&staging)?;
@@ -148,10 +130,7 @@ pub(super) fn check_no_unfinished_restore(path: &Path) -> Result<(), DiskError> 
 
 /// Starts a restore: deletes the contents of `path`, and leaves only an empty `restoring`
 /// subfolder, which keeps nodes from starting there.
-///
-/// # Errors
-/// When a file cannot be removed, or the folder cannot be created.
-pub fn begin(path: &Path) -> Result<(), DiskError> {
+fn begin(path: &Path) -> Result<(), DiskError> {
     let staging = path.join(RESTORING_FOLDER);
     fs::create_dir_all(&staging).map_err(DiskError::io("create the directory", &staging))?;
     // Ignore a failure: a mount point may belong to another user, who then controls its
@@ -176,21 +155,23 @@ fn create_learner_directory<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
-    continuation: Continuation,
+    plan: &Plan,
     segment_bytes: u64,
     now_ms: u64,
 ) -> Result<Store, RestoreError> {
     let mut directory = Directory::open(path, identity)?;
     let segments = directory.segments(segment_bytes)?;
     let (store, _) = LogFile::open(directory.storage_id(), segments, None)?;
-    Ok(load(store, &mut directory, &identity.cluster, backup, continuation, now_ms)?)
+    Ok(load(store, &mut directory, &identity.cluster, backup, plan, now_ms)?)
 }
 
-/// Returns whether `path` is empty, apart from the leftovers of an interrupted restore.
+/// Returns whether `path` is empty, apart from a lock file and the leftovers of an interrupted
+/// restore.
 fn is_empty_except_leftovers(path: &Path) -> Result<bool, DiskError> {
     let is_unfinished = path.join(RESTORING_FOLDER).join(IDENTITY_FILE).exists();
     let is_leftover = |name: &str| {
-        is_unfinished && RESTORED_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        name == LOCK_FILE
+            || is_unfinished && RESTORED_FILE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
     Ok(list_names(path)?
         .iter()
@@ -215,18 +196,14 @@ fn delete_contents(dir: &Path) -> Result<(), DiskError> {
 mod tests {
     use std::assert_matches;
 
-    use paxosd_core::backup::skip;
-    use paxosd_core::kv::{Op, Put, Request, Txn};
-    use paxosd_core::paxos::state_machine::Outcome;
-    use paxosd_core::paxos::state_machine::{Jump, StateMachine};
-    use paxosd_core::types::{
-        Batch, Command, CommandId, Epoch, FormatVersion, NodeId, Operation, Revision, Role,
-        Sequence, SessionId,
-    };
+    use paxosd_core::backup::{Authentication, Choices, Facts, Indices, Revisions};
+    use paxosd_core::kv::Request;
+    use paxosd_core::kv::users::{Credential, Edit};
+    use paxosd_core::paxos::state_machine::{Jump, Outcome, StateMachine};
+    use paxosd_core::types::{Epoch, FormatVersion, Index, NodeId, Role};
     use tempfile::TempDir;
-    use uuid::Uuid;
 
-    use super::super::fixture::{backup_of, ballot, deliver, repeat_write};
+    use super::super::fixture::{backup_of, deliver, repeat_write};
     use super::*;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
@@ -235,25 +212,20 @@ mod tests {
         Identity { cluster: "new".to_owned(), node: NodeId::new(7).unwrap(), role: Role::Learner }
     }
 
-    fn restore_to(path: &Path, bytes: &[u8], skip_to: Option<u64>) -> Result<Store, RestoreError> {
-        restore_directory(
-            path,
-            &identity(),
-            Backup::open(bytes)?,
-            skip_to.map(Index::new),
-            SETTINGS,
-        )
+    fn restore_to(path: &Path, bytes: &[u8]) -> Result<Store, RestoreError> {
+        restore_directory(path, &identity(), Backup::open(bytes)?, &Plan::default(), SETTINGS)
     }
 
-    fn restored(bytes: &[u8], skip_to: Option<u64>) -> (TempDir, Epoch, StateMachine) {
-        restored_with(bytes, skip_to.map(Index::new).into())
+    fn plan(saved: &StateMachine, indices: Indices, revisions: Revisions) -> Plan {
+        let choices = Choices { indices, revisions, ..Choices::default() };
+        Plan::decide(choices, &Facts::of(saved), &[], Authentication::Users).unwrap()
     }
 
     /// Restores a backup, and returns the epoch and the state that a learner then loads.
-    fn restored_with(bytes: &[u8], continuation: Continuation) -> (TempDir, Epoch, StateMachine) {
+    fn restored(bytes: &[u8], plan: &Plan) -> (TempDir, Epoch, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
-        restore_directory(&path, &identity(), Backup::open(bytes).unwrap(), continuation, SETTINGS)
+        restore_directory(&path, &identity(), Backup::open(bytes).unwrap(), plan, SETTINGS)
             .unwrap();
         let directory = Directory::open(&path, &identity()).unwrap();
         let checkpoint = directory.read_checkpoint().unwrap();
@@ -266,8 +238,8 @@ mod tests {
     #[test]
     fn a_learner_has_everything_after_a_restore() {
         let (bytes, state_machine) = backup_of(8);
-        let keep = Continuation { skip_to: None, keeps_revisions: true };
-        let (_dir, epoch, found) = restored_with(&bytes, keep);
+        let keep = &plan(&state_machine, Indices::Keep, Revisions::Keep);
+        let (_dir, epoch, found) = restored(&bytes, keep);
         assert_eq!(found, state_machine);
         assert!(!epoch.has_members());
         assert_eq!(
@@ -275,34 +247,36 @@ mod tests {
             ("new", 1, state_machine.slot())
         );
         assert_eq!(Jump::of(&epoch), None);
-        assert_eq!(restored_with(&bytes, keep).1, epoch, "all learners can be restored");
-        assert_ne!(restored_with(&backup_of(9).0, keep).1, epoch);
+        assert_eq!(restored(&bytes, keep).1, epoch, "all learners can be restored");
+        assert_ne!(restored(&backup_of(9).0, keep).1, epoch);
     }
 
     #[test]
     fn all_learners_that_get_a_backup_ask_for_the_same_jump() {
         let (bytes, state_machine) = backup_of(8);
-        let (_dir, epoch, found) = restored(&bytes, None);
+        let plan = plan(&state_machine, Indices::Skip, Revisions::Skip);
+        let (_dir, epoch, found) = restored(&bytes, &plan);
         assert_eq!((found.index(), found.hash()), (state_machine.index(), state_machine.hash()));
-        assert_eq!(found.store().compacted(), Revision::new(1_000_000_001));
-        assert_eq!(Jump::of(&epoch), Some((found.slot().next(), found.jump())));
-        assert_eq!(restored(&bytes, None).1, epoch);
+        assert_eq!(found.format(), FormatVersion::KEYS, "older programs can take part");
+        assert_eq!(Jump::of(&epoch), Some((found.slot().next(), plan.jump.unwrap())));
+        assert_eq!(restored(&bytes, &plan).1, epoch);
     }
 
     #[test]
     fn indices_can_be_skipped_while_the_revisions_stay() {
         let (bytes, state_machine) = backup_of(8);
-        let keep = Continuation { skip_to: Some(Index::new(900)), keeps_revisions: true };
-        let (_dir, epoch, found) = restored_with(&bytes, keep);
+        let skip_to = |to| plan(&state_machine, Indices::SkipTo(Index::new(to)), Revisions::Keep);
+        let (_dir, epoch, found) = restored(&bytes, &skip_to(900));
         assert_eq!((found.index(), found.store()), (Index::new(899), state_machine.store()));
         assert_eq!((epoch.seal(), Jump::of(&epoch)), (found.slot(), None));
-        assert_ne!(restored(&bytes, Some(900)).1, epoch);
+        assert_ne!(restored(&bytes, &skip_to(901)).1, epoch);
     }
 
     #[test]
     fn skipped_indices_stay_free_and_nothing_is_forgotten() {
         let (bytes, state_machine) = backup_of(8);
-        let (_dir, epoch, mut found) = restored(&bytes, Some(1_000_000));
+        let plan = plan(&state_machine, Indices::SkipTo(Index::new(1_000_000)), Revisions::Skip);
+        let (_dir, epoch, mut found) = restored(&bytes, &plan);
         assert_eq!(
             (epoch.seal(), found.count()),
             (state_machine.slot().next(), state_machine.count())
@@ -314,49 +288,23 @@ mod tests {
         // indices exceed both windows.
         let repeated = repeat_write(&mut found, 2);
         assert_eq!(repeated, Outcome::Repeated { first: Index::new(1), last: Index::new(2) });
-        let newest = Some(state_machine.index().get());
-        let behind = restore_to(Path::new("nowhere"), &bytes, newest).unwrap_err();
-        assert_matches!(behind, RestoreError::Behind { .. });
     }
 
     #[test]
-    fn revisions_of_the_keys_continue_far_above_those_of_the_backup() {
-        let (_, mut state_machine) = backup_of(1);
-        let mut sequence = 1;
-        let mut deliver = |state_machine: &mut StateMachine, operation| {
-            sequence += 1;
-            let command = Command {
-                id: CommandId {
-                    session: SessionId(Uuid::from_u128(7)),
-                    sequence: Sequence(sequence),
-                },
-                lowest_open: Sequence(1),
-                origin: ballot().proposer.node(),
-                operation,
-            };
-            state_machine
-                .deliver(state_machine.slot().next(), ballot(), Batch::of(&[command]))
-                .unwrap();
-        };
-        let begin = Operation::RaiseFormat { version: FormatVersion::KEYS };
-        // Three cases: a format version without keys, an empty store, and a store with a key.
-        let mut old = state_machine.clone();
-        skip(&mut old, Index::new(900), 7);
-        assert_eq!(old.format(), FormatVersion::KEYS, "older programs can take part");
-        deliver(&mut state_machine, begin);
-        let mut empty = state_machine.clone();
-        skip(&mut empty, Index::new(900), 7);
-        let request = Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "1"))])).to_bytes();
-        deliver(&mut state_machine, Operation::Keys { request });
-        skip(&mut state_machine, Index::new(900), 7);
-        for (state_machine, last, keys) in [(old, 1, 0), (empty, 1, 0), (state_machine, 2, 1)] {
-            let next = Revision::new(last + 1_000_000_000);
-            assert_eq!(
-                (state_machine.store().revision(), state_machine.store().compacted()),
-                (next, next)
-            );
-            assert_eq!(state_machine.store().len(), keys);
-        }
+    fn replaced_users_are_stored_with_all_values_and_give_another_epoch() {
+        let (bytes, state_machine) = backup_of(8);
+        let mut later = Store::default();
+        let add = Edit::AddUser("ann".to_owned(), Credential::NoPassword);
+        later.apply(&Request::Users(Box::new(add))).unwrap();
+        let as_saved = plan(&state_machine, Indices::Skip, Revisions::Skip);
+        let plan = Plan { users: Some(later.users().clone()), ..as_saved.clone() };
+
+        let (_dir, epoch, found) = restored(&bytes, &plan);
+
+        assert_eq!((found.store().users(), found.format()), (later.users(), FormatVersion::USERS));
+        assert_eq!(found.list_hash(), state_machine.list_hash());
+        assert_eq!(epoch.seal(), found.slot());
+        assert_ne!(restored(&bytes, &as_saved).1, epoch);
     }
 
     #[test]
@@ -364,11 +312,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         let (bytes, _) = backup_of(8);
-        let error = restore_to(&path, &bytes[..bytes.len() - 1], None).unwrap_err();
+        let error = restore_to(&path, &bytes[..bytes.len() - 1]).unwrap_err();
         assert_matches!(error, RestoreError::Backup(BackupError::Cut { .. }));
         assert!(!path.exists());
-        restore_to(&path, &bytes, None).unwrap();
-        let again = restore_to(&path, &bytes, None).unwrap_err();
+        restore_to(&path, &bytes).unwrap();
+        let again = restore_to(&path, &bytes).unwrap_err();
         assert_matches!(again, RestoreError::Occupied { .. });
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().path()).collect();
         assert_eq!(left, [path]);

@@ -1,4 +1,4 @@
-//! Opens the directories of permanently stopped nodes read-only, for `paxosd recover`.
+//! Opens the directories of permanently stopped nodes read-only, for a recovery or a restore.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -54,6 +54,15 @@ impl StoppedDirectory {
         opened.is_ok_and(|(durable, recovery)| {
             durable.acceptor().epoch().is_none() && recovery.torn.is_none()
         })
+    }
+
+    /// Loads this learner's epoch and state. Returns `None` if it has neither.
+    pub(super) fn into_learner_state(
+        self,
+    ) -> Result<Option<(Epoch, StateMachine)>, SurvivorsError> {
+        let opened = LogFile::open(self.storage, self.segments, newest_checkpoint(&self.path)?);
+        let (_, kept) = opened.map_err(SurvivorsError::unreadable(&self.path))?;
+        Ok(kept.state)
     }
 
     /// Returns whether this learner's log is intact, and has no epoch and hence no slot. The caller

@@ -76,8 +76,8 @@ export const FINDINGS = {
             "começa um cluster novo com os dados deles.",
     ],
     restore_failed: (nodes) => [
-        `Uma restauração falhou, e depois ${all(nodes)} ${fits(nodes, "iniciou", "iniciaram")} sem dados.`,
-        "O cluster pode estar vazio e sem os seus usuários. `paxosd why` diz o que fazer.",
+        `Uma restauração falhou, e ${all(nodes)} ${fits(nodes, "se recusa", "se recusam")} a formar um cluster vazio.`,
+        "Pare os nós e repita a restauração. `paxosd why` diz o que fazer.",
     ],
     mixed_directories: (nodes) => [
         `Os diretórios de dois clusters estão misturados: ${all(nodes)} ` +

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use clap::builder::{ArgPredicate, NonEmptyStringValueParser};
-use clap::{Arg, Args};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use paxosd_core::backup::{Choices, Indices, Revisions, Users};
 use paxosd_core::kv::RAISE_MAX;
-use paxosd_core::paxos::state_machine::Jump;
-use paxosd_node::clock::Clock;
+use paxosd_core::types::{Index, Revision};
 
 use super::{GatewayArgs, MomentArgs, UrlArgs};
 
@@ -82,19 +82,8 @@ pub struct ScrubArgs {
     pub config: Option<PathBuf>,
 }
 
-/// Makes `auto` the default of `--skip-to` with `--install`. `FounderArgs` cannot declare that,
-/// because it has no such flag.
-fn skip_indices_by_default_for_install(arg: Arg) -> Arg {
-    if arg.get_id() == "skip_to" {
-        arg.default_value_if("install", ArgPredicate::IsPresent, "auto")
-    } else {
-        arg
-    }
-}
-
 /// The options of `paxosd restore`.
 #[derive(Debug, Args)]
-#[command(mut_args = skip_indices_by_default_for_install)]
 pub struct RestoreArgs {
     /// The backup, an archive, or a snapshot of etcd. `-` is a backup on standard input.
     pub file: PathBuf,
@@ -104,14 +93,16 @@ pub struct RestoreArgs {
     /// The moment to restore, if `file` is an archive.
     #[command(flatten)]
     pub moment: MomentArgs,
-    /// First stop this machine, move its data aside, and install FOLDER from `paxosd init
+    /// Also stop this machine, move its data aside, and install FOLDER from `paxosd init
     /// --restore`.
     ///
     /// Run this as root on each machine, and then start them all. Only the first machine reads the
-    /// backup, by default with `--skip-to auto`. The files are installed in /etc/paxosd, or beside
-    /// the file that --config names.
+    /// backup. The files are installed in /etc/paxosd, or beside the file that --config names.
     #[arg(long, value_name = "FOLDER", conflicts_with = "name")]
     pub install: Option<PathBuf>,
+    /// Install FOLDER although this host has the files of another cluster or machine.
+    #[arg(long, requires = "install")]
+    pub replace_other: bool,
 }
 
 /// The options of `paxosd recover`.
@@ -129,9 +120,10 @@ pub struct RecoverArgs {
     pub yes: bool,
 }
 
-/// Selects the learner that receives the data of a restore or a recovery, and how indices and
-/// revisions continue.
+/// Selects the learner that receives the data of a restore or a recovery, and how indices,
+/// revisions and users continue.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct FounderArgs {
     /// The configuration file of the new cluster. Default: `PAXOSD_CONFIG`, or else
     /// config/cluster.yaml, or else /etc/paxosd/cluster.yaml.
@@ -141,22 +133,25 @@ pub struct FounderArgs {
     /// file.
     #[arg(long)]
     pub name: Option<String>,
-    /// The index of the next value, or `auto`. The skipped indices stay without a value.
+    /// Continue with the next index of the list, instead of jumping far above it.
     ///
-    /// Without this option, the indices of lost values are used again. `auto` derives a high index
-    /// from the clock. `paxosd recover` assigns the indices from INDEX on to the values that only
-    /// acceptors have.
-    #[arg(long, value_name = "INDEX", value_parser = parse_skip_to_index)]
-    pub skip_to: Option<u64>,
+    /// The indices of lost values then get new values, which readers can miss.
+    #[arg(long, conflicts_with = "skip_to")]
+    pub keep_indices: bool,
+    /// The index of the next value. The default, `auto`, is above all that callers may have seen.
+    ///
+    /// `paxosd recover` assigns the indices from INDEX on to the values that only acceptors have.
+    #[arg(long, value_name = "INDEX", value_parser = parse_skip_to)]
+    pub skip_to: Option<Indices>,
     /// Continue with the next revision of the keys, instead of jumping far above it.
     ///
     /// Revisions that callers may have seen are then used again: fencing tokens can decrease, and
     /// running watchers miss changes. Use this only if no application remembers a revision.
     #[arg(long)]
     pub keep_revisions: bool,
-    /// Continue above this revision, the highest one that callers have seen.
+    /// Also continue above this revision.
     ///
-    /// Use this if the cluster had a restore, a recovery or an import after this data was saved.
+    /// This is needed only if the old data is lost, and its revisions were ahead of the clock.
     #[arg(
         long,
         value_name = "REVISION",
@@ -164,13 +159,39 @@ pub struct FounderArgs {
         value_parser = clap::value_parser!(u64).range(..=RAISE_MAX)
     )]
     pub above: Option<u64>,
+    /// Restore the users as they were saved, even those that were revoked later.
+    #[arg(long)]
+    pub users_as_saved: bool,
+    /// Leave out all users and roles, and so disable authentication with them.
+    #[arg(long, conflicts_with = "users_as_saved")]
+    pub without_users: bool,
 }
 
-fn parse_skip_to_index(text: &str) -> Result<u64, &'static str> {
+impl FounderArgs {
+    /// Returns what these options ask of the restore.
+    pub(crate) fn choices(&self) -> Choices {
+        let indices = if self.keep_indices { Some(Indices::Keep) } else { self.skip_to };
+        let above = self.above.map(|above| Revisions::SkipAbove(Revision::new(above)));
+        let revisions = if self.keep_revisions { Some(Revisions::Keep) } else { above };
+        let users = if self.without_users {
+            Users::Without
+        } else if self.users_as_saved {
+            Users::AsSaved
+        } else {
+            Users::Newest
+        };
+        Choices {
+            indices: indices.unwrap_or_default(),
+            revisions: revisions.unwrap_or_default(),
+            users,
+        }
+    }
+}
+
+fn parse_skip_to(text: &str) -> Result<Indices, &'static str> {
     if text == "auto" {
-        let index = Jump::index_at(Clock::start().unix_ms());
-        return index.ok_or("the clock is wrong; set it, or write a number");
+        return Ok(Indices::Skip);
     }
     let index = text.parse().ok().filter(|index| (1..=1 << 53).contains(index));
-    index.ok_or("write `auto`, or a number from 1 to 2^53")
+    index.map(Index::new).map(Indices::SkipTo).ok_or("write `auto`, or a number from 1 to 2^53")
 }

@@ -264,13 +264,13 @@ pub enum Subcommand {
     /// Create a new cluster from a backup, an archive, or a snapshot of etcd.
     ///
     /// Run it once, for one learner, before the first start of the nodes. The other learners copy
-    /// the data from that learner.
+    /// the data from that learner. Indices and revisions continue far above those of the old
+    /// cluster, and users that the archive or the old data has revoked stay revoked.
     ///
     /// Keys from etcd keep their revisions, versions and leases. etcd's users and roles are
     /// imported if the configuration has `api.users: true`.
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
-        "paxosd restore monday.backup --skip-to auto"
         "paxosd restore monday.backup --install machine1   # after init --restore"
         "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
         "paxosd restore etcd.db --config new.yaml --name learner1"

@@ -27,6 +27,7 @@
 //! Each entry is an encoded [`Record::Entry`], preceded by its length (4 bytes).
 
 pub mod archive;
+mod plan;
 mod restore;
 pub mod votes;
 
@@ -35,7 +36,8 @@ use std::io::{self, Read};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-pub use self::restore::{Continuation, LoadError, load, skip};
+pub use self::plan::{Authentication, Choices, Facts, Indices, Plan, PlanError, Revisions, Users};
+pub use self::restore::{LoadError, load};
 use crate::kv::RAISE_MAX;
 use crate::paxos::codec::record::{Record, RecordError, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};

@@ -1,18 +1,17 @@
 //! Writes a backup into the empty log of a learner, so that a new cluster can begin with it.
 //!
 //! The slots keep their numbers, and the first epoch of the new cluster begins after them (ADR
-//! 0024). Clients of the old cluster may know indices and revisions that the backup does not have.
-//! So the restore can append one more slot, which skips past them (ADR 0032).
+//! 0024). A [`Plan`] says what changes between the backup and that epoch.
 
 use std::io::{Cursor, Read};
 
 use uuid::Uuid;
 
-use super::{Backup, BackupError, Contents, end_part};
+use super::{Backup, BackupError, Contents, Plan, end_part};
 use crate::kv::users::Edit;
-use crate::kv::{RAISE_MAX, Request, Store};
+use crate::kv::{Request, Store};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
-use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
+use crate::paxos::log_file::{Entry, Files, LogFile, Retention, StoredEntry};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::xxh3::Hash64;
 use crate::types::{
@@ -34,80 +33,65 @@ pub enum LoadError {
     Checkpoint(#[from] StorageError),
 }
 
-/// Says with which indices and revisions the new cluster continues after the restored state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Continuation {
-    /// The index for the next value. `None` continues directly after the last restored index.
-    pub skip_to: Option<Index>,
-    /// Whether the keys continue with the next revision. Otherwise they continue far above it, and
-    /// all earlier revisions are compacted.
-    pub keeps_revisions: bool,
-}
-
-impl From<Option<Index>> for Continuation {
-    fn from(skip_to: Option<Index>) -> Self {
-        Self { skip_to, keeps_revisions: false }
-    }
-}
-
-impl Continuation {
-    /// Delivers one more slot to `state_machine`, which skips indices and revisions as configured,
-    /// and invalidates all logins. Returns `None` if there is nothing to do.
+impl Plan {
+    /// Turns the restored `state_machine` into the state with which the new cluster begins, and
+    /// returns that cluster's first epoch, still without members. `cluster` is its name.
+    ///
+    /// Also returns the slot that was delivered for this, if any. That slot does not record a
+    /// replacement of the users, so such a state can only be stored as a snapshot.
     ///
     /// # Panics
     /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
-    pub fn deliver(self, state_machine: &mut StateMachine, now_ms: u64) -> Option<Entry> {
-        self.deliver_above(state_machine, Revision::ZERO, now_ms)
-    }
-
-    /// Delivers a slot like [`Continuation::deliver`], but the keys also continue above the
-    /// revision `seen`. See [`Backup::continuing_above`].
-    ///
-    /// # Panics
-    /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
-    pub fn deliver_above(
-        self,
+    pub fn apply(
+        &self,
+        cluster: &str,
+        contents: &Contents,
         state_machine: &mut StateMachine,
-        seen: Revision,
         now_ms: u64,
-    ) -> Option<Entry> {
-        // Raise the format version first, because older binaries cannot read the operations below.
-        let needs =
-            if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
-        let mut operations =
-            vec![Operation::RaiseFormat { version: state_machine.format().max(needs) }];
-        operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
-        if !self.keeps_revisions {
-            // Skip revisions even if the backup has no keys: clients may know revisions from after
-            // the backup.
-            let request = state_machine.skip_revisions_above(seen).to_bytes();
-            operations.push(Operation::Keys { request });
-        }
+    ) -> (Epoch, Option<Entry>) {
+        let mut operations = Vec::from_iter(self.skip_to.map(|to| Operation::Skip { to }));
         if state_machine.store().has_logins() {
             let request = Request::Users(Box::new(Edit::ForgetLogins)).to_bytes();
             operations.push(Operation::Keys { request });
         }
-        (operations.len() > 1).then(|| deliver_unproposed(state_machine, operations, now_ms))
+        // The format version must cover these operations, the jump and the users, because older
+        // binaries cannot read them.
+        let for_jump =
+            if self.skips_revisions() { FormatVersion::KEYS } else { FormatVersion::SNAPSHOTS };
+        let format = self.users.as_ref().map_or(for_jump, |users| users.format().max(for_jump));
+        let has_changes = *self != Self::default() || !operations.is_empty();
+        let entry =
+            has_changes.then(|| deliver_unproposed(state_machine, format, operations, now_ms));
+        if let Some(users) = &self.users {
+            state_machine.replace_users(users);
+        }
+        (self.first_epoch(cluster, contents, state_machine.slot()), entry)
+    }
+
+    /// Returns the first epoch of the new cluster, which begins after the slot `last`. Apart from
+    /// the jump, it is the same on all learners that restore the same state.
+    fn first_epoch(&self, cluster: &str, contents: &Contents, last: Slot) -> Epoch {
+        let Contents { epoch, slot, index, hash, .. } = contents;
+        let mut digest = Hash64::default();
+        digest.update(&hash.to_le_bytes());
+        digest.update(&slot.get().to_le_bytes());
+        // Add the index separately, because the state hash does not cover indices that were skipped
+        // after the last value.
+        digest.update(&index.get().to_le_bytes());
+        digest.update(&self.skip_to.map_or(0, Index::get).to_le_bytes());
+        if let Some(users) = &self.users {
+            digest.update(b"u");
+            digest.update(&users.to_bytes());
+        }
+        let ballot = self.jump.map_or_else(placeholder_ballot, Jump::to_ballot);
+        let digest = EpochDigest(digest.digest());
+        Epoch::restored(cluster.to_owned(), epoch.limits, digest, (last, ballot))
     }
 }
 
 impl<R> Backup<R> {
-    /// Makes the restored cluster continue with revisions above `seen`, unless
-    /// `Continuation::keeps_revisions` is set. `seen` is capped at [`RAISE_MAX`], so that later
-    /// restores can still raise the revision.
-    #[must_use]
-    pub fn continuing_above(self, seen: Revision) -> Self {
-        Self {
-            highest_revision_seen: self
-                .highest_revision_seen
-                .max(seen)
-                .min(Revision::new(RAISE_MAX)),
-            ..self
-        }
-    }
-
-    /// Returns the highest revision that clients are known to have seen, according to an archive or
-    /// the operator. A restored cluster continues above this revision. `None` if it is unknown.
+    /// Returns the highest revision that clients are known to have seen, according to an archive.
+    /// A restored cluster continues above this revision. `None` if it is unknown.
     #[must_use]
     pub fn seen(&self) -> Option<Revision> {
         Some(self.highest_revision_seen).filter(|seen| *seen > Revision::ZERO)
@@ -157,82 +141,63 @@ pub fn load<S: Storage, R: Read>(
     files: &mut impl Files,
     cluster: &str,
     mut backup: Backup<R>,
-    continuation: impl Into<Continuation>,
+    plan: &Plan,
     now_ms: u64,
 ) -> Result<Store, LoadError> {
-    let continuation = continuation.into();
-    let mut epoch = restored_epoch(cluster, backup.contents(), continuation);
-    let mut store = store.keep_epoch(epoch.clone())?;
-    if backup.log().slot() > Slot::ZERO {
-        let mut packer = store.packer();
-        while let Some(entries) = backup.values()? {
-            entries.iter().try_for_each(|entry| packer.add(files, entry))?;
-        }
-        store.expect_restore(packer.finish(files)?);
-        store = store.restore(files, &backup.log().snapshot(), now_ms)?;
+    let contents = backup.contents().clone();
+    let mut store = store.keep_epoch(plan.first_epoch(cluster, &contents, contents.slot))?;
+    let mut packer = store.packer();
+    while let Some(entries) = backup.values()? {
+        entries.iter().try_for_each(|entry| packer.add(files, entry))?;
     }
-    while let Some(entries) = backup.slots()? {
+    // Other learners replay the slots after the snapshot, and would get the saved users from them.
+    // So if the users are replaced, the snapshot comes after the last slot.
+    let keeps_slots = plan.users.is_none();
+    while !keeps_slots && let Some(entries) = backup.slots()? {
+        entries.iter().try_for_each(|entry| packer.add(files, &StoredEntry::from(entry)))?;
+    }
+    let value_files = packer.finish(files)?;
+    let apply_plan = |backup: &Backup<R>| {
+        let mut state_machine = backup.log().clone();
+        let (epoch, entry) = plan.apply(cluster, &contents, &mut state_machine, now_ms);
+        (state_machine, epoch, entry)
+    };
+    let first =
+        if keeps_slots { backup.log().snapshot() } else { apply_plan(&backup).0.snapshot() };
+    if first.slot() > Slot::ZERO {
+        store.expect_restore(value_files);
+        store = store.restore(files, &first, now_ms)?;
+    }
+    drop(first);
+    while keeps_slots && let Some(entries) = backup.slots()? {
         (store, _) = store.append(&entries)?;
     }
-    let mut state_machine = backup.log().clone();
-    if let Some(entry) =
-        continuation.deliver_above(&mut state_machine, backup.highest_revision_seen, now_ms)
-    {
+    let (state_machine, epoch, entry) = apply_plan(&backup);
+    if let Some(entry) = entry.filter(|_| keeps_slots) {
         (store, _) = store.append(&[entry])?;
     }
-    // Store the new cluster's first epoch again, now with the last restored slot and revision. They
-    // were not known when it was first stored.
-    set_epoch_start(
-        &mut epoch,
-        state_machine.slot(),
-        (!continuation.keeps_revisions).then(|| state_machine.jump()),
-    );
+    // Store the first epoch again, now with the last restored slot.
     let mut store = store.keep_epoch(epoch)?;
     store.save(files, &state_machine.snapshot(), Retention::default(), now_ms)?;
     Ok(backup.log().store().clone())
 }
 
-/// Returns the new cluster's first epoch, still without members. It depends only on the backup and
-/// the options, so all learners that restore the same backup compute the same epoch.
-fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
-    let Contents { epoch, slot, index, hash, .. } = contents;
-    let mut digest = Hash64::default();
-    digest.update(&hash.to_le_bytes());
-    digest.update(&slot.get().to_le_bytes());
-    // Add the index separately, because the state hash does not cover indices that were skipped
-    // after the last value.
-    digest.update(&index.get().to_le_bytes());
-    digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
-    let digest = EpochDigest(digest.digest());
-    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, placeholder_ballot()))
+/// Delivers a slot after which the next value gets the index `to`.
+pub(super) fn skip_indices(state_machine: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
+    let operations = vec![Operation::Skip { to }];
+    deliver_unproposed(state_machine, FormatVersion::SNAPSHOTS, operations, now_ms)
 }
 
-/// Makes the restored `epoch` begin after the slot `last`.
-///
-/// `jump` tells the first leader how far to raise the key revision, so that none is reused. It is
-/// encoded in the field `succession.ballot`, which a restored epoch does not otherwise use.
-fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
-    let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
-    succession.seal = last;
-    succession.ballot =
-        jump.map_or(placeholder_ballot(), |jump| jump.in_ballot(placeholder_ballot()));
-}
-
-/// Delivers a slot after which the next value gets the index `to`. The slot skips revisions too.
-///
-/// # Panics
-/// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
-pub fn skip(state_machine: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
-    Continuation::from(Some(to)).deliver(state_machine, now_ms).expect("it leaves out something")
-}
-
-/// Delivers `operations` as the next slot of `state_machine`. No proposer has proposed them, so the
-/// commands have the nil session and a placeholder ballot.
+/// Delivers the next slot of `state_machine`, which raises the format version to at least `format`
+/// and then has the `operations`. No proposer has proposed them, so the commands have the nil
+/// session and a placeholder ballot.
 fn deliver_unproposed(
     state_machine: &mut StateMachine,
-    operations: Vec<Operation>,
+    format: FormatVersion,
+    mut operations: Vec<Operation>,
     now_ms: u64,
 ) -> Entry {
+    operations.insert(0, Operation::RaiseFormat { version: state_machine.format().max(format) });
     let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),

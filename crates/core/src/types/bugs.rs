@@ -229,6 +229,22 @@ bugs! {
     ForgetBackup,
     /// A restored cluster appends values at indices that callers may already have seen.
     ReuseIndices,
+    /// The first leader of a restored cluster skips revisions, but no indices.
+    JumpWithoutIndices,
+    /// A restored cluster jumps by a distance from its backup, and not to the level of the clock.
+    JumpFromBackup,
+    /// A restore ignores the indices and revisions in the old data.
+    IgnoreOldPositions,
+    /// A cluster jumps above the old data of only one of its restored learners.
+    FormWithFirstJump,
+    /// A recovery gives the next indices to values that only acceptors have.
+    RecoverAtOldIndices,
+    /// A restore ignores the revocations in the old data.
+    ReviveUsers,
+    /// A restore disables authentication because the old data has it disabled.
+    AdoptDisabledLogins,
+    /// A restore accepts a configuration that ignores the enabled users.
+    RestoreWithoutLogins,
     /// The first leader of a restored cluster does not skip the revisions that callers may already
     /// have seen.
     LeadWithoutJump,

@@ -460,7 +460,7 @@ impl Task {
                     self.epoch = Some(epoch.id());
                     self.shared.adopt_epoch(&epoch);
                     if let Some(notes) = self.shared.restore_notes.get() {
-                        notes.on_epoch(&epoch);
+                        notes.forget_failure();
                     }
                     self.log_writer.send(LogWrite::Epoch(epoch)).await;
                 }

@@ -64,7 +64,7 @@ pub(super) fn open_log(
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
         shared.adopt_epoch(epoch);
     }
-    shared.restore_notes.get_or_init(|| {
+    let notes = shared.restore_notes.get_or_init(|| {
         let stored = kept.state.as_ref().map(|(epoch, _)| epoch);
         RestoreNotes::load(&config.data_dir, directory.path(), stored)
     });
@@ -81,6 +81,9 @@ pub(super) fn open_log(
     learner.keep_parts_on_disk();
     if let Some(marker) = config.join_marker(&shared.me.name) {
         shared.join_marker.get_or_init(|| marker);
+        learner.only_join();
+    }
+    if notes.failure().is_some() {
         learner.only_join();
     }
     let marker = disk::retry_while_disk_full(|| {

@@ -4,7 +4,7 @@ use paxosd_core::types::planted::Bug;
 
 use super::{
     addresses, appends, archive, backlogs, compactions, directed, files, journals, lags, renewals,
-    repairs, restores, rollbacks, stalls, terms, upgrades, users,
+    repairs, restore_chains, restores, rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::{
     a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
@@ -184,6 +184,29 @@ pub const CASES: &[Case] = &[
     Case {
         bug: Bug::ShareBackupEarly,
         play: restores::a_backup_is_passed_on_only_with_a_stored_epoch,
+    },
+    Case {
+        bug: Bug::JumpWithoutIndices,
+        play: restore_chains::restores_in_any_order_reuse_nothing,
+    },
+    Case { bug: Bug::JumpFromBackup, play: restore_chains::restores_in_any_order_reuse_nothing },
+    Case {
+        bug: Bug::IgnoreOldPositions,
+        play: restore_chains::restores_in_any_order_reuse_nothing,
+    },
+    Case { bug: Bug::FormWithFirstJump, play: restore_chains::restores_in_any_order_reuse_nothing },
+    Case {
+        bug: Bug::RecoverAtOldIndices,
+        play: restore_chains::restores_in_any_order_reuse_nothing,
+    },
+    Case { bug: Bug::ReviveUsers, play: restore_chains::a_restore_opens_nothing_that_was_closed },
+    Case {
+        bug: Bug::AdoptDisabledLogins,
+        play: restore_chains::a_restore_opens_nothing_that_was_closed,
+    },
+    Case {
+        bug: Bug::RestoreWithoutLogins,
+        play: restore_chains::a_restore_opens_nothing_that_was_closed,
     },
     Case { bug: Bug::DisownRestored, play: restores::only_damage_excuses_a_later_epoch },
     Case { bug: Bug::FormAtEachAnswer, play: directed::refusals_to_form_cause_no_more_requests },

@@ -31,6 +31,7 @@ mod lexicon;
 mod proposer;
 mod renewals;
 mod repairs;
+mod restore_chains;
 mod restores;
 mod rollbacks;
 mod stalls;

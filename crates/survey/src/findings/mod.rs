@@ -99,6 +99,8 @@ macro_rules! kinds {
 kinds! {
     /// A new cluster has not formed yet, because it waits for all acceptors to run.
     NotFormed = "not_formed", Error;
+    /// A restore has failed, so the nodes form no empty cluster.
+    RestoreFailed = "restore_failed", Error;
     /// Most acceptors have lost their data.
     AcceptorsLost = "acceptors_lost", Error;
     /// Nodes run with the directories of two clusters. It is a warning while writes work.
@@ -234,8 +236,6 @@ kinds! {
     LeaderFar = "leader_far", Info;
     /// Writes queue up at a node.
     WritesWait = "writes_wait", Warning;
-    /// A learner has started without data after a failed restore.
-    RestoreFailed = "restore_failed", Warning;
     /// A process does not run for long moments.
     ProcessStalls = "process_stalls", Warning;
     /// Links lose packets.
@@ -274,7 +274,6 @@ impl ClusterView<'_> {
     pub(super) fn findings(&self) -> Findings {
         let mut found = Findings::default();
         self.check_write_blockers(&mut found);
-        found.confirmed.extend(self.failed_restore_finding());
         self.check_write_risks(&mut found);
         self.check_unhealthy_nodes(&mut found);
         self.check_slow_nodes(&mut found);

@@ -1,5 +1,6 @@
 //! Findings about restores that have failed, or that differ between learners.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use paxosd_core::types::Role;
@@ -10,21 +11,24 @@ use crate::ask::QueriedNode;
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
-    /// Returns a warning if learners have started without data after a failed restore.
+    /// Explains why no cluster has formed, if a restore has failed and no learner has data.
     pub(super) fn failed_restore_finding(&self) -> Option<Finding> {
+        let mut states = self.with_role(Role::Learner).filter_map(QueriedNode::state);
+        if states.any(|state| state.delivered_slot > Some(0)) {
+            return None;
+        }
         let failed = self
             .with_role(Role::Learner)
             .filter_map(|learner| Some((learner, learner.state()?.failed_restore.as_ref()?)));
         let (nodes, paths): (Vec<&QueriedNode>, Vec<&String>) = failed.unzip();
         let note = paths.first()?;
         let text = format!(
-            "A restore has failed, and {} then started without data. The cluster may lack its \
-             keys, values and users.",
+            "A restore has failed on {}, so the nodes refuse to form an empty cluster.",
             join_names(&nodes)
         );
         let advice = format!(
-            "Stop all nodes, move the directories of the acceptors and learners away, and restore \
-             again. If the cluster does not need that data, delete {note} on {}.",
+            "Stop the nodes on {}, run the restore again, and start them. For an empty cluster, \
+             delete {note} there instead, and restart them.",
             singular_or_plural(&nodes, "that machine", "these machines")
         );
         Some(finding(Kind::RestoreFailed, &nodes, text, advice))
@@ -33,11 +37,12 @@ impl ClusterView<'_> {
     /// Explains why no cluster has formed, if learners were restored from different backups or with
     /// different options.
     pub(super) fn restores_differ_finding(&self) -> Option<Finding> {
-        let mut restored = self.with_role(Role::Learner).filter(|it| restore_inputs(it).is_some());
-        let first = restored.next()?;
+        let restored = || self.with_role(Role::Learner).filter(|it| restore_inputs(it).is_some());
+        // Advise keeping the learner that knows the most revocations.
+        let first = restored().min_by_key(|learner| Reverse(version_of_later_users(learner)))?;
         let expected = restore_inputs(first)?;
         let others: Vec<&QueriedNode> =
-            restored.filter(|learner| restore_inputs(learner) != Some(expected)).collect();
+            restored().filter(|learner| restore_inputs(learner) != Some(expected)).collect();
         let second = others.first()?;
         let found = restore_inputs(second)?;
         let differences: Vec<String> = expected
@@ -55,8 +60,8 @@ impl ClusterView<'_> {
             differences.join("; ")
         );
         let advice = format!(
-            "One restored learner is enough, and `auto` gives each restore another number. To keep \
-             the restore of {}, stop {}, move {} away, and start {} again.",
+            "One restored learner is enough. To keep the restore of {}, stop {}, move {} away, and \
+             start {} again.",
             first.target.name,
             join_names(&others),
             singular_or_plural(&others, "its directory", "their directories"),
@@ -69,4 +74,9 @@ impl ClusterView<'_> {
 /// Returns the backup and the options with which `learner` was restored, if it reports them.
 fn restore_inputs(learner: &QueriedNode) -> Option<&BTreeMap<String, String>> {
     Some(&learner.state()?.restored_with).filter(|inputs| !inputs.is_empty())
+}
+
+/// Returns the version of the users that the restore of `learner` has taken from later data.
+fn version_of_later_users(learner: &QueriedNode) -> Option<u64> {
+    restore_inputs(learner)?.get("the table of users")?.strip_prefix("version ")?.parse().ok()
 }

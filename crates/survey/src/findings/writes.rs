@@ -118,8 +118,10 @@ impl ClusterView<'_> {
         if has_voter || self.has_cluster_ever_formed() || !self.voting_acceptors().any(is_new) {
             return None;
         }
-        if let Some(finding) =
-            self.restores_differ_finding().or_else(|| self.cluster_not_found_finding())
+        if let Some(finding) = self
+            .restores_differ_finding()
+            .or_else(|| self.failed_restore_finding())
+            .or_else(|| self.cluster_not_found_finding())
         {
             return Some(finding);
         }
@@ -133,8 +135,7 @@ impl ClusterView<'_> {
                 "The new cluster does not work yet, although all acceptors and learners run.";
             let advice = "A proposer must reach all of them. If this lasts, `paxosd logs` shows \
                           what the proposers wait for. After a restore on each machine, all must \
-                          have the same backup and the same options, such as the number of \
-                          --skip-to.";
+                          have the same backup and the same options.";
             return Some(finding(Kind::NotFormed, &[], text.to_owned(), advice));
         }
         let text = format!(

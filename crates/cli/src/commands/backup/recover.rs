@@ -5,16 +5,17 @@ use std::error::Error;
 use std::{io, iter};
 
 use paxosd_config::Env;
+use paxosd_core::backup::Plan;
 use paxosd_core::paxos::journal::Torn;
-use paxosd_core::types::{AcceptorId, Index, NewerFormat, Role};
-use paxosd_storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
+use paxosd_core::types::{AcceptorId, NewerFormat, Role};
+use paxosd_storage::{BackupError, DiskError, Survivors, SurvivorsError, is_bad_sector};
 
 use crate::args::RecoverArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::{NEWER_DATA_HINT, describe_keys_and_leases};
-use crate::services::restore::FoundingLearner;
 use crate::services::restore::machines::ETCD_FLAGS_NOTE;
+use crate::services::restore::{FoundingLearner, describe_plan};
 
 /// The hint for a new cluster that has the same name as the old cluster.
 const RENAME_CLUSTER_HINT: &str = "change `cluster.name` in the configuration of all \
@@ -26,19 +27,14 @@ const RENAME_CLUSTER_HINT: &str = "change `cluster.name` in the configuration of
 const RENAME_MEMBERS_HINT: &str = "move the old directories away, and give the members new names:
     paxosd init --restore NEW-NAME=PEER-URL,...
   That prints their flags. In place of its restore, run:
-    paxosd recover OLD-DIR --skip-to auto --config member.yaml --name NAME";
+    paxosd recover OLD-DIR --config member.yaml --name NAME";
 
 /// Reports the surviving data, asks for confirmation, and founds the new cluster.
 pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
-    let mut founder = FoundingLearner::begin(&args.founder, env)?;
-    // `--skip-to` leaves a gap in the indices of the list of values. Values that survive only on
-    // acceptors must come after that gap, so `Survivors::find` inserts the gap. Take the option out
-    // of `founder`, which would otherwise insert the gap again.
-    let skip_to = founder.continuation.skip_to.take();
-    let (_, now_ms) = founder.segment_bytes_and_now_ms;
-    let found =
-        Survivors::find(&args.places, skip_to, now_ms).map_err(survivors_error_to_failure)?;
-    let Contents { epoch, index, .. } = found.contents();
+    let founder = FoundingLearner::begin(&args.founder, env)?;
+    let found = Survivors::find(&args.places, founder.choices.indices, founder.now_ms)
+        .map_err(survivors_error_to_failure)?;
+    let epoch = &found.contents().epoch;
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
@@ -46,8 +42,9 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
             if founder.is_from_etcd_flags() { RENAME_MEMBERS_HINT } else { RENAME_CLUSTER_HINT };
         return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
-    founder.check_can_restore(*index)?;
-    output::print_line(&describe_surviving_data(&found, &founder, skip_to))?;
+    founder.check_is_empty()?;
+    let plan = founder.plan(&found.facts, &founder.read_old_data(&args.places))?;
+    output::print_line(&describe_surviving_data(&found, &founder, &plan))?;
     if !args.yes && !ask_for_confirmation()? {
         return Err(Failure::new(Exit::Error, "nothing was changed"));
     }
@@ -59,7 +56,7 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
         };
         Failure::new(Exit::Error, format!("the old data cannot be used: {error}")).hint(hint)
     };
-    founder.restore_and_report(found.into_backup().map_err(broken)?, broken)?;
+    founder.restore_and_report(found.into_backup().map_err(broken)?, &plan, broken)?;
     if founder.is_from_etcd_flags() {
         output::print_to_stderr(ETCD_FLAGS_NOTE);
     }
@@ -67,11 +64,7 @@ pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
 }
 
 /// Returns the report for the operator: which data has survived, and which may be lost.
-fn describe_surviving_data(
-    found: &Survivors,
-    founder: &FoundingLearner,
-    skip_to: Option<Index>,
-) -> String {
+fn describe_surviving_data(found: &Survivors, founder: &FoundingLearner, plan: &Plan) -> String {
     let Survivors { learners, acceptors: (surviving, total), delivered, left_out, .. } = found;
     let oldest = found.oldest();
     let newest = found.contents().index;
@@ -103,14 +96,12 @@ fn describe_surviving_data(
     } else {
         format!("The new cluster `{cluster}` gets no values from learners.")
     });
-    // From this index on, callers of the old cluster may have seen different values.
-    let first_uncertain = skip_to.unwrap_or_else(|| delivered.next());
-    if newest >= first_uncertain {
+    if let Some(first) = found.first_undelivered {
         lines.push(format!(
-            "It also gets values that only acceptors have, as index {first_uncertain} to {newest}. \
-             They may not have been confirmed."
+            "It also gets values that only acceptors have, as index {first} to {newest}. They may \
+             not have been confirmed."
         ));
-        if skip_to.is_none() {
+        if first == delivered.next() {
             lines.push("Callers may have seen other values at these indices.".to_owned());
         }
     }
@@ -121,20 +112,14 @@ fn describe_surviving_data(
             found.without_quorum
         ));
     }
-    let revisions = founder.describe_next_revision(found.keys.revision(), "answer no");
-    lines.push(format!("It gets {}. {revisions}", describe_keys_and_leases(&found.keys)));
+    lines.push(format!("It gets {}.", describe_keys_and_leases(&found.keys)));
     lines.push("Newer values are lost, even if they were confirmed.".to_owned());
     lines.push("So are newer changes of keys and leases.".to_owned());
     if *left_out > 0 {
         let why = "An acceptor has some of them, but what came before them is missing.";
         lines.push(why.to_owned());
     }
-    let how = if skip_to.is_some() { "use a higher --skip-to" } else { "add --skip-to auto" };
-    lines.push(format!(
-        "The next value gets index {}. If your programs may have seen index {first_uncertain} or a \
-         higher one, answer no, and {how}.",
-        founder.next_value_index(newest)
-    ));
+    lines.push(describe_plan(plan, newest, found.keys.users(), founder.now_ms));
     lines.join("\n")
 }
 

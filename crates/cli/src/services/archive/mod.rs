@@ -23,8 +23,8 @@ use std::io::{self, Seek as _, Write};
 use std::path::Path;
 
 use paxosd_config::Env;
-use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, LaterChanges, Target};
-use paxosd_core::types::{Epoch, NewerFormat, Slot};
+use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, Target};
+use paxosd_core::types::NewerFormat;
 
 use self::bucket::Archive;
 use crate::args::MomentArgs;
@@ -50,27 +50,6 @@ pub(crate) fn extract_state_at(
     let mut extract = replay(&archive, (moment, None), || tempfile::tempfile_in(scratch))?;
     extract.values.rewind().map_err(|error| Failure::io("read a temporary file", &error))?;
     Ok(extract)
-}
-
-/// Returns the changes of members and users that the archive records after `slot`, which a restore
-/// to that slot does not include. `epoch` identifies the cluster. The result is empty if `moment`
-/// selects the end of the archive, or if the archive cannot be read.
-pub(crate) fn member_and_user_changes_after(
-    url: &str,
-    moment: &MomentArgs,
-    (epoch, slot): (&Epoch, Slot),
-    env: &Env,
-) -> LaterChanges {
-    let read = || {
-        let archive = Archive::open(url, &moment.access, false, env).ok()?;
-        let catalog = read_catalog(&archive).ok()?;
-        Some(with_progress(
-            "finding later changes of members and users",
-            Some(&archive.bytes_transferred),
-            || catalog.changes_after(&archive, epoch.id().founded.0, slot),
-        ))
-    };
-    (moment.target() != Target::Newest).then(read).flatten().unwrap_or_default()
 }
 
 /// Replays the archive up to `moment`, and prints the point that was reached.
@@ -121,8 +100,7 @@ pub(crate) fn replay<W: Write>(
     );
     if catalog.highest_index() > log.index() {
         let highest = catalog.highest_index();
-        text =
-            format!("{text} The archive has indices through {highest}; a restore can skip them.");
+        text = format!("{text} The archive has indices through {highest}.");
     }
     output::print_line(&output::wrapped(&text, output::terminal_width()))?;
     Ok(extract)
@@ -233,7 +211,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use paxosd_core::paxos::state_machine::StateMachine;
-    use paxosd_core::types::LogLimits;
+    use paxosd_core::types::{Epoch, LogLimits};
 
     use super::*;
     use crate::args::archive::AccessArgs;

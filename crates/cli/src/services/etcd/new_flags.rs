@@ -42,7 +42,7 @@ pub(crate) fn restored_member_flags(list: &str, is_drill: bool) -> Result<String
         "\nWith these flags, no member forms an empty cluster. Restore on the first member,\nand \
          then start all. Line 2 of the file has its NAME.\n  \
          paxosd etcd FLAGS --print-config > member.yaml\n  \
-         paxosd restore BACKUP --skip-to auto --config member.yaml --name NAME",
+         paxosd restore BACKUP --config member.yaml --name NAME",
     ));
     Ok(lines.join("\n"))
 }

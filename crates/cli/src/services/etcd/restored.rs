@@ -6,13 +6,12 @@ use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use paxosd_config::Env;
-use paxosd_core::types::Index;
+use paxosd_config::{Config, Env};
+use paxosd_core::backup::{Choices, Revisions};
 use paxosd_etcd::wal::{RestoredMember, restored_members};
 
 use super::directory::write_if_changed;
 use super::{DataDir, Flags};
-use crate::args::FounderArgs;
 use crate::output::exit::{Exit, Failure};
 use crate::services::restore::{FoundingLearner, restore_snapshot_quietly};
 
@@ -75,12 +74,12 @@ impl RestoredSnapshot {
         env: &Env,
         flags: &mut Flags,
     ) -> Result<(), Failure> {
-        let config = Some(dir.config_file());
-        let name = Some(machine.to_owned());
-        let args = FounderArgs { config, name, skip_to: None, keep_revisions: true, above: None };
-        let founder = FoundingLearner::of(&args, env)?;
+        let config = Config::load(&dir.config_file(), env)?;
+        // etcdutl has its own option for raising the revision.
+        let choices = Choices { revisions: Revisions::Keep, ..Choices::default() };
+        let founder = FoundingLearner::in_config(config, Some(machine), choices, env)?;
         let record = dir.path().join(IMPORTED_FINGERPRINT_FILE);
-        let is_occupied = match founder.check_can_restore(Index::ZERO) {
+        let is_occupied = match founder.check_is_empty() {
             Err(failure) if failure.exit != Exit::Refused => return Err(failure),
             checked => checked.is_err(),
         };

@@ -7,14 +7,13 @@ use std::io::{Read, Seek};
 use std::path::Path;
 
 use paxosd_config::Config;
-use paxosd_core::backup::Backup;
+use paxosd_core::backup::{Backup, Facts, Revisions, Users};
 use paxosd_core::kv::users::Table;
 use paxosd_core::kv::{Adoption, AdoptionError, Grant, LeaseId, NamedQuota, Quota, Store};
-use paxosd_core::types::{FormatVersion, Index, Revision};
+use paxosd_core::types::{FormatVersion, Revision};
 use paxosd_etcd::{Saved, SavedError};
 
 use super::FoundingLearner;
-use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::unusable_backup_failure;
 
@@ -44,44 +43,37 @@ pub(crate) fn is_snapshot(file: &Path) -> bool {
         && paxosd_etcd::is_database(&head)
 }
 
-/// Restores the keys and leases in the snapshot `file` into the directory of `founder`, and prints
-/// a summary.
-pub(crate) fn restore_snapshot(file: &Path, founder: &FoundingLearner) -> Result<(), Failure> {
+/// Reads and verifies the snapshot `file`, and returns it as a backup for `founder`. Warnings are
+/// passed to `warn`.
+pub(super) fn read_snapshot(
+    file: &Path,
+    founder: &FoundingLearner,
+    warn: &mut dyn FnMut(String),
+) -> Result<Backup<impl Read + use<>>, Failure> {
     let config = &founder.config;
     require_format(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
-    // Check the target first, because a large file takes long to read.
-    founder.check_can_restore(Index::ZERO)?;
-    let store = read_snapshot_into_store(file, founder, &mut |text| {
-        output::print_to_stderr(&format!("warning: {text}"));
-    })?;
+    let store = read_snapshot_into_store(file, founder, warn)?;
     let max_bytes = store.usage().total_bytes_max;
-    let backup = Backup::of_keys(store, config.log_limits());
-    founder.restore_and_report(backup, |error| unusable_backup_failure(file, &error))?;
     if config.keys.max_bytes.is_none() && max_bytes > Quota::NEW.max_bytes {
-        output::print_line(&format!(
-            "The keys need more than the default, so keys.max_bytes is {max_bytes}. Each learner \
-             needs memory for that."
-        ))?;
+        warn(format!(
+            "the keys need more than the default, so keys.max_bytes is {max_bytes}. Each learner \
+             needs memory for that"
+        ));
     }
-    if config.api.users {
-        return Ok(());
-    }
-    output::print_line("etcd's users and roles are not taken over, because api.users is not set.")
+    Ok(Backup::of_keys(store, config.log_limits()))
 }
 
-/// Like `restore_snapshot`, but prints nothing, for use while a member starts. Warnings are passed
-/// to `warn`.
+/// Restores the snapshot `file` into the directory of `founder`. Prints nothing, for use while a
+/// member starts. Warnings are passed to `warn`.
 pub(crate) fn restore_snapshot_quietly(
     file: &Path,
     founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<(), Failure> {
-    let backup = Backup::of_keys(
-        read_snapshot_into_store(file, founder, warn)?,
-        founder.config.log_limits(),
-    );
+    let backup = read_snapshot(file, founder, warn)?;
+    let plan = founder.plan(&Facts::of(backup.log()), &[])?;
     founder
-        .write_restored_directory(backup, |error| unusable_backup_failure(file, &error))
+        .write_restored_directory(backup, &plan, |error| unusable_backup_failure(file, &error))
         .map(drop)
 }
 
@@ -100,12 +92,24 @@ fn read_snapshot_into_store(
     }
     // Import the earlier versions of the keys only with `--keep-revisions`. Otherwise the new
     // cluster starts at a far higher revision, and treats all earlier revisions as compacted.
-    let has_history = founder.continuation.keeps_revisions;
+    let has_history = founder.choices.revisions == Revisions::Keep;
     let store = import.read_keys(&mut saved, has_history, import.quota(), warn)?;
-    if !founder.config.api.users {
-        return Ok(store);
+    if founder.choices.users == Users::Without {
+        return if founder.config.api.users {
+            import.add_users(store, Table::default())
+        } else {
+            Ok(store)
+        };
     }
-    import.add_users(store, saved.users().map_err(|error| import.damage_failure(&error))?)
+    let users = saved.users().map_err(|error| import.damage_failure(&error))?;
+    // Users that protect the data go into the store in any case, so that the plan refuses it.
+    if founder.config.api.users || founder.authentication().would_open(&users) {
+        return import.add_users(store, users);
+    }
+    if !users.users.is_empty() {
+        warn("etcd's users and roles are not taken over, because api.users is not set".to_owned());
+    }
+    Ok(store)
 }
 
 impl DatabaseImport<'_> {
@@ -135,8 +139,8 @@ impl DatabaseImport<'_> {
         }
     }
 
-    /// Gives `store` etcd's `users`, and a cluster id of its own. Call this only if `api.users` is
-    /// set.
+    /// Gives `store` etcd's `users`, and a cluster id of its own. The result may be restored only
+    /// if `api.users` is set.
     pub(crate) fn add_users(&self, mut store: Store, users: Table) -> Result<Store, Failure> {
         let config = self.config;
         // Give the store a cluster id that does not derive from the cluster's name. That needs
@@ -157,7 +161,7 @@ impl DatabaseImport<'_> {
             require_format(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
         }
         let hint = match self.origin {
-            Origin::Snapshot => "without api.users, the users and roles are left out",
+            Origin::Snapshot => "with --without-users, the users and roles are left out",
             Origin::StoppedMember => "start etcd again, and correct its users and roles",
         };
         store.with_users(users).map_err(|error| self.failure(Exit::Error, &error).hint(hint))

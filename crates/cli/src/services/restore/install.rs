@@ -7,18 +7,21 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use paxosd_config::{Config, Env, MachineConfig};
 use paxosd_core::types::Role;
-use paxosd_storage::{OldData, directory_of, restore_notes};
+use paxosd_storage::{OldData, directory_of, replace_private, restore_notes};
 
 use super::owner::Owner;
+use super::{FoundingLearner, record_attempt};
+use crate::args::FounderArgs;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::files::{INSTALLED_CONFIG_DIR, write_private_file};
+use crate::services::files::{INSTALLED_CONFIG_DIR, create_private_dir, write_private_file};
 
 /// The prefix of the line in a join marker that identifies one run of `paxosd init --restore`.
 pub(crate) const PREPARATION_LINE_PREFIX: &str = "restore: ";
@@ -39,19 +42,19 @@ pub(crate) struct Installation {
     /// The id of that run of `paxosd init --restore`.
     preparation_id: String,
     /// The configuration in the folder.
-    config: Config,
+    pub(super) config: Config,
     /// The text of each other file in the folder, by its name.
-    other_files: BTreeMap<OsString, String>,
+    pub(super) other_files: BTreeMap<OsString, String>,
     /// The machine for which the folder was written.
     pub(crate) machine: MachineConfig,
     /// Where the configuration is installed. The other files are installed beside it.
-    pub(crate) config_file: PathBuf,
+    pub(super) config_file: PathBuf,
     /// The user who runs the nodes.
     owner: Owner,
 }
 
 impl Installation {
-    /// Reads `folder`, and checks that it may be installed as `config_file`. Changes nothing.
+    /// Reads `folder`, which is to be installed with `config_file`. Changes nothing.
     ///
     /// The default of `config_file` ignores `PAXOSD_CONFIG`, because that variable may name the
     /// administrator's own copy.
@@ -83,41 +86,65 @@ impl Installation {
             machine,
             config_file: config_file.map_or(default_file, Path::to_owned),
         };
-        installation.check_old_data_may_go(env)?;
+        installation.check_has_not_run()?;
         Ok(installation)
     }
 
-    /// Returns the name of the machine that reads the backup. The others copy its data. If each
-    /// machine restored the backup itself, `--skip-to auto` would give them different indices.
+    /// Returns the name of the machine that reads the backup. The others copy its data.
     pub(crate) fn founder_name(&self) -> &str {
         &self.config.machines.first().unwrap_or(&self.machine).name
     }
 
-    /// Stops the nodes, installs the files, moves the old data aside, and then calls `restore`.
+    /// Returns the learner of this machine. If the host has no data, its nodes form no empty
+    /// cluster from now on.
+    pub(crate) fn founding_learner(
+        &self,
+        args: &FounderArgs,
+        env: &Env,
+    ) -> Result<FoundingLearner, Failure> {
+        let name = Some(self.machine.name.as_str());
+        let founder = FoundingLearner::in_config(self.config.clone(), name, args.choices(), env)?;
+        record_attempt(&self.config);
+        if self.config.data_dir.exists() {
+            self.owner.take(&self.config.data_dir)?;
+        }
+        Ok(founder)
+    }
+
+    /// Stops the nodes on this host, and locks their directories.
+    pub(crate) fn stop_nodes(&self) -> Result<OldData, Failure> {
+        let data_dir = &self.config.data_dir;
+        OldData::check_movable(data_dir).map_err(anyhow::Error::new)?;
+        stop_node_units();
+        OldData::lock(data_dir, &self.nodes_to_keep()).map_err(|error| {
+            Failure::from(anyhow::Error::new(error))
+                .hint("run this as root; if systemd does not run the nodes, stop them first")
+        })
+    }
+
+    /// Installs the files, moves `old_data` aside, and then calls `restore`.
     ///
     /// The join marker is installed before the data is moved. So wherever this is interrupted, the
     /// machine forms no empty cluster, and the command can be repeated.
-    pub(crate) fn run(&self, restore: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(crate) fn replace(
+        &self,
+        old_data: OldData,
+        restore: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let data_dir = &self.config.data_dir;
-        stop_node_units();
-        let old_data = OldData::lock(data_dir, &self.nodes_to_keep()).map_err(|error| {
-            Failure::from(anyhow::Error::new(error))
-                .hint("run this as root; if systemd does not run the nodes, stop them first")
-        })?;
         self.install_files()?;
         let table_file = self.config.member_table_file(&self.machine.name);
         if let Some(folder) = old_data.move_aside(&table_file).map_err(anyhow::Error::new)? {
             self.owner.take(&folder)?;
             output::print_line(&format!("The old data is in {}.", folder.display()))?;
         }
-        restore_notes::clear_failure(data_dir).map_err(anyhow::Error::new)?;
-        fs::create_dir_all(data_dir)
-            .map_err(|error| Failure::io(format_args!("make {}", data_dir.display()), &error))?;
+        restore_notes::record_attempt(data_dir).map_err(anyhow::Error::new)?;
         self.owner.take(data_dir)?;
         let restored = restore();
         // A failed restore can leave files too, and the nodes must be able to read them.
         self.owner.take_tree(&data_dir.join(self.machine.node_name(Role::Learner)))?;
         restored?;
+        restore_notes::clear_failure(data_dir).map_err(anyhow::Error::new)?;
         let ids = format!("{}{}\n", self.installed_ids(), self.preparation_id);
         write_private_file(data_dir, INSTALLED_ID_FILE, &ids)?;
         self.owner.take(&data_dir.join(INSTALLED_ID_FILE))?;
@@ -128,9 +155,8 @@ impl Installation {
         ))
     }
 
-    /// Fails if this host has the data of another cluster, or of the cluster that was restored with
-    /// this same folder.
-    fn check_old_data_may_go(&self, env: &Env) -> Result<(), Failure> {
+    /// Fails if this host has the data of the cluster that was restored with this same folder.
+    fn check_has_not_run(&self) -> Result<(), Failure> {
         let nodes = OldData::node_names(&self.config.data_dir).map_err(anyhow::Error::new)?;
         if self.is_preparation_installed()
             && nodes.contains(&self.machine.node_name(Role::Acceptor))
@@ -138,23 +164,6 @@ impl Installation {
             let message = format!("{} has already run with these files", self.machine.name);
             return Err(Failure::new(Exit::Refused, message)
                 .hint("to restore once more, begin again with `paxosd init --restore`"));
-        }
-        let name = &self.config.cluster.name;
-        let installed = Config::load(&self.config_file, env).ok();
-        let Some(other) = installed.filter(|config| config.cluster.name != *name) else {
-            return Ok(());
-        };
-        // The other cluster may keep its data in another directory than this cluster.
-        for data_dir in [&other.data_dir, &self.config.data_dir] {
-            if !OldData::node_names(data_dir).map_err(anyhow::Error::new)?.is_empty() {
-                let other = &other.cluster.name;
-                let message =
-                    format!("this host has the data of the cluster `{other}`, not of `{name}`");
-                return Err(Failure::new(Exit::Refused, message).hint(format!(
-                    "if it is the right host, stop paxosd, and move the data out of {}",
-                    data_dir.display()
-                )));
-            }
         }
         Ok(())
     }
@@ -186,11 +195,35 @@ impl Installation {
         let dir = directory_of(&self.config_file);
         fs::create_dir_all(dir)
             .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
+        self.save_replaced_files(dir)?;
         for (name, text) in &self.other_files {
             self.install_file(&dir.join(name), text)?;
         }
         self.install_file(&self.config_file, self.config.text())?;
         output::print_line(&format!("The files of {} are in {}.", self.machine.name, dir.display()))
+    }
+
+    /// Copies the files in `dir` that the installation changes into a new folder there.
+    fn save_replaced_files(&self, dir: &Path) -> Result<(), Failure> {
+        let folder = OldData::new_folder(dir);
+        let others = self.other_files.iter().map(|(name, text)| (dir.join(name), text.as_str()));
+        for (path, text) in others.chain([(self.config_file.clone(), self.config.text())]) {
+            let old = match fs::read(&path) {
+                Ok(old) if old != text.as_bytes() => old,
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(Failure::io(format_args!("read {}", path.display()), &error));
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            create_private_dir(&folder)?;
+            let copy = folder.join(path.file_name().unwrap_or_default());
+            replace_private(&copy, &old)
+                .map_err(|error| Failure::io(format_args!("write {}", copy.display()), &error))?;
+        }
+        if !folder.exists() {
+            return Ok(());
+        }
+        output::print_line(&format!("The replaced files are in {}.", folder.display()))
     }
 
     fn install_file(&self, to: &Path, text: &str) -> Result<(), Failure> {
@@ -247,6 +280,19 @@ mod tests {
     }
 
     #[test]
+    fn another_machine_is_recognised_by_its_data_or_else_by_its_key() {
+        let root = tempfile::tempdir().unwrap();
+        let refusal = || plan_for_machine_b(root.path()).err().map(|failure| failure.message);
+        let host_is = |name| Some(format!("this host is {name}, but the folder is for b"));
+        fs::write(root.path().join("c.key"), "").unwrap();
+        assert_eq!(refusal(), host_is("c"));
+        fs::create_dir_all(root.path().join("data/learner1/segments")).unwrap();
+        assert_eq!(refusal(), host_is("a"));
+        fs::create_dir_all(root.path().join("data/learner2/segments")).unwrap();
+        assert_eq!(refusal(), None);
+    }
+
+    #[test]
     fn a_second_machine_in_a_data_directory_keeps_the_restored_data_of_the_first() {
         let root = tempfile::tempdir().unwrap();
         let data_dir = root.path().join("data");
@@ -276,7 +322,10 @@ mod tests {
     /// Plans to install the folder of the machine `b` in `root`.
     fn plan_for_machine_b(root: &Path) -> Result<Installation, Failure> {
         let folder = write_folder_of_machine_b(root);
-        Installation::plan(&folder, Some(root.join(CONFIG_FILE).as_path()), &Env::new())
+        let config_file = root.join(CONFIG_FILE);
+        let installation = Installation::plan(&folder, Some(&config_file), &Env::new())?;
+        installation.check_is_right_host(&Env::new())?;
+        Ok(installation)
     }
 
     /// Writes a folder for the machine `b` with the id `one`, and returns its path.

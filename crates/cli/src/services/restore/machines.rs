@@ -15,19 +15,9 @@ pub(crate) const ETCD_FLAGS_NOTE: &str =
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 
-/// Returns a warning if the machines or the secrets in `config` may be out of date.
-/// `is_from_etcd_flags` is true if `config` was generated from etcd's flags.
-pub(super) fn outdated_config_warning(
-    config: &Config,
-    is_from_etcd_flags: bool,
-    epoch: &Epoch,
-) -> Option<String> {
-    machine_mismatch_warning(config, is_from_etcd_flags, epoch)
-        .or_else(|| is_from_etcd_flags.then(|| ETCD_FLAGS_NOTE.to_owned()))
-}
-
 /// Returns a warning if the machines in `config` differ from those that the saved `epoch` records.
-fn machine_mismatch_warning(
+/// `is_from_etcd_flags` is true if `config` was generated from etcd's flags.
+pub(super) fn machine_mismatch_warning(
     config: &Config,
     is_from_etcd_flags: bool,
     epoch: &Epoch,

@@ -1,31 +1,38 @@
 //! Creates the directory of the first learner of a new cluster, for `restore`, `recover` and
-//! `etcd`.
+//! `etcd`. The decisions are made by [`Plan::decide`]; these modules collect its facts.
 //!
-//! `etcd` reads a snapshot of etcd. `machines` compares the saved machines with the configuration.
-//! `install` prepares an installed machine, and `owner` gives its files to the user of the nodes.
+//! `source` reads and verifies the input, with `archive_end` for an archive and `etcd` for a
+//! snapshot of etcd. `machines` compares the saved machines with the configuration, and `report`
+//! describes the result. `install` prepares an installed machine, `host` checks that it is the
+//! right one, and `owner` gives its files to the user of the nodes.
 
+mod archive_end;
 pub(crate) mod etcd;
+mod host;
 pub(crate) mod install;
 pub(crate) mod machines;
 mod node_key;
 mod owner;
+mod report;
+mod source;
 
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_config::{Config, Env};
+use paxosd_core::backup::{Authentication, Choices, Facts, Indices, Plan, PlanError, Revisions};
 use paxosd_core::kv::Store;
-use paxosd_core::kv::users::Table;
-use paxosd_core::paxos::state_machine::Jump;
-use paxosd_core::types::{Epoch, Index, Revision, Role};
+use paxosd_core::types::Role;
 use paxosd_storage::restore_notes::{self, RestoreInputs};
 use paxosd_storage::{
-    Backup, BackupError, Contents, Continuation, Identity, RestoreError, begin_restore,
-    check_target, member_table, restore_directory,
+    Backup, BackupError, Contents, Identity, RestoreError, check_target, clear_if_unused,
+    find_learners, member_table, read_learner, restore_directory,
 };
 
 pub(crate) use self::etcd::restore_snapshot_quietly;
+pub(crate) use self::report::describe_plan;
+pub(crate) use self::source::Source;
 use crate::args::FounderArgs;
 use crate::connect::config::{config_file, named_machine_and_env};
 use crate::output;
@@ -39,128 +46,110 @@ pub(crate) struct FoundingLearner {
     /// The learner's node name.
     name: String,
     /// The learner's storage directory.
-    pub(crate) node_dir: PathBuf,
+    node_dir: PathBuf,
     /// The cluster name, node id and role that are recorded in the restored directory.
     pub(crate) identity: Identity,
-    /// The configured size of a log segment file in bytes, and the Unix time in milliseconds at
-    /// which this value was created.
-    pub(crate) segment_bytes_and_now_ms: (u64, u64),
-    /// How the new cluster numbers new values and key revisions after the restored data
-    /// (`--skip-to` and `--keep-revisions`).
-    pub(crate) continuation: Continuation,
-    /// The value of `--above`: the highest key revision that callers of the old cluster have seen.
-    highest_revision_seen: Option<Revision>,
-    /// The options that must be the same if several learners are restored, for `paxosd why`.
-    options: RestoreInputs,
+    /// The Unix time in milliseconds at which this value was created.
+    pub(crate) now_ms: u64,
+    /// What the operator has asked for.
+    pub(crate) choices: Choices,
     /// The configuration of the new cluster.
     pub(crate) config: Config,
 }
 
 impl FoundingLearner {
-    /// Finds the learner that `args` name in the configuration of the new cluster.
-    pub(crate) fn of(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
-        Self::in_config(Config::load(&config_file(args.config.as_deref(), env), env)?, args, env)
-    }
-
-    /// Like `of`, but first records the attempt. If the restore fails from here on, and the nodes
-    /// then start without data, their log and `paxosd why` warn.
+    /// Finds the learner that `args` name, after it has recorded the attempt. If the restore fails
+    /// from here on, the nodes form no empty cluster.
     pub(crate) fn begin(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
         let config = Config::load(&config_file(args.config.as_deref(), env), env)?;
-        let is_empty = |node| check_target(&config.node_dir(node), Index::ZERO, None).is_ok();
-        if config.with_role(Role::Learner).all(is_empty) {
-            // If the note cannot be written, the restore fails too, with a more useful error.
-            drop(restore_notes::record_attempt(&config.data_dir));
-        }
-        Self::in_config(config, args, env)
+        record_attempt(&config);
+        Self::in_config(config, args.name.as_deref(), args.choices(), env)
     }
 
-    fn in_config(config: Config, args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
-        let node = match named_machine_and_env(&config, args.name.as_deref(), env) {
+    /// Finds the learner with the given `name`, or that of the machine with this name.
+    pub(crate) fn in_config(
+        config: Config,
+        name: Option<&str>,
+        choices: Choices,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let node = match named_machine_and_env(&config, name, env) {
             Some((machine, env)) => {
                 config.identify(Some(&machine.node_name(Role::Learner)), &env)?
             }
-            None => config.identify(args.name.as_deref(), env)?,
+            None => config.identify(name, env)?,
         };
         if node.role != Role::Learner {
             let message = format!("{} is no learner", node.name);
             return Err(Failure::new(Exit::Usage, message).hint("name a learner with --name"));
         }
-        let path = config.node_dir(&node);
+        let node_dir = config.node_dir(&node);
         let cluster = config.cluster.name.clone();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         Ok(Self {
             name: node.name,
-            node_dir: path,
+            node_dir,
             identity: Identity { cluster, node: node.id, role: node.role },
-            segment_bytes_and_now_ms: (config.journal.segment_bytes, now_ms),
-            continuation: Continuation {
-                skip_to: args.skip_to.map(Index::new),
-                keeps_revisions: args.keep_revisions,
-            },
-            highest_revision_seen: args.above.map(Revision::new),
-            options: describe_options(args),
+            now_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
+            choices,
             config,
         })
     }
 
-    /// Checks that the learner's directory is empty, and that `--skip-to` is above `newest`, the
-    /// index of the last value in the backup.
-    pub(crate) fn check_can_restore(&self, newest: Index) -> Result<(), Failure> {
-        check_target(&self.node_dir, newest, self.continuation.skip_to).map_err(|error| {
+    /// Checks that the learner's directory has no data. A learner that has started after a failed
+    /// restore, and has only waited, leaves files without data. These are deleted.
+    pub(crate) fn check_is_empty(&self) -> Result<(), Failure> {
+        if restore_notes::failure(&self.config.data_dir).is_some() {
+            // If the files stay, the check below reports them.
+            drop(clear_if_unused(&self.node_dir));
+        }
+        check_target(&self.node_dir).map_err(|error| {
             restore_failure(error, |error| Failure::from(anyhow::Error::new(error)))
         })
     }
 
-    /// Marks the learner's directory as being restored. Call this before a long step: if that step
-    /// fails, the mark keeps the learner from starting an empty cluster.
-    pub(crate) fn mark_restore_in_progress(&self) -> Result<(), Failure> {
-        self.check_can_restore(Index::ZERO)?;
-        Ok(begin_restore(&self.node_dir).map_err(anyhow::Error::new)?)
+    /// Reads the old learners in the data directory, except those in the directories `known`.
+    /// Damage is a common reason for a restore, so an unreadable learner only causes a warning.
+    pub(crate) fn read_old_data(&self, known: &[PathBuf]) -> Vec<Facts> {
+        let known: Vec<PathBuf> = known.iter().flat_map(|dir| dir.canonicalize()).collect();
+        let is_known = |path: &Path| {
+            path.canonicalize().is_ok_and(|path| {
+                known.iter().any(|dir| path == *dir || path.parent() == Some(dir))
+            })
+        };
+        let mut found = Vec::new();
+        for path in find_learners(&self.config.data_dir).iter().filter(|path| !is_known(path)) {
+            match with_progress("reading the old data", None, || read_learner(path)) {
+                Ok(facts) => found.extend(facts),
+                Err(error) => output::print_to_stderr(&format!(
+                    "warning: later changes of users in {} cannot be taken over: {:#}",
+                    path.display(),
+                    anyhow::Error::new(error)
+                )),
+            }
+        }
+        found
     }
 
-    /// Returns the index of the first new value, given that the last restored value has the index
-    /// `newest`.
-    pub(crate) fn next_value_index(&self, newest: Index) -> Index {
-        self.continuation.skip_to.unwrap_or_else(|| newest.next())
-    }
-
-    /// Returns a message that tells the operator at which revision the keys continue after a
-    /// restore. `newest` is the last restored revision. The message may advise repeating the
-    /// command with `--above`, and `redo` says what the operator must do first.
-    pub(crate) fn describe_next_revision(&self, newest: Revision, redo: &str) -> String {
-        self.describe_next_revision_above(self.highest_revision_seen, newest, redo)
-    }
-
-    /// Like `describe_next_revision`. The message also says that the next revision is above `seen`,
-    /// if that is set.
-    fn describe_next_revision_above(
-        &self,
-        seen: Option<Revision>,
-        newest: Revision,
-        redo: &str,
-    ) -> String {
-        if self.continuation.keeps_revisions {
-            return "The keys continue with the next revision, which callers may have seen before."
-                .to_owned();
-        }
-        let above = seen.map_or_default(|revision| format!(" above {revision}"));
-        let mut text = format!(
-            "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
-        );
-        if self.highest_revision_seen.is_none() {
-            text = format!(
-                "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
-                 recovery or an import after this data was saved. Then {redo}, and run this again \
-                 with --above REVISION."
-            );
-        }
-        if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.segment_bytes_and_now_ms.1)
-        {
-            text += "\nRevisions can have more than 14 digits, so programs in Lua, such as \
-                     APISIX, can miss changes.";
-        }
-        text
+    /// Decides how the new cluster continues after the `saved` state, given all other states that
+    /// were `found`.
+    pub(crate) fn plan(&self, saved: &Facts, found: &[Facts]) -> Result<Plan, Failure> {
+        Plan::decide(self.choices, saved, found, self.authentication()).map_err(|error| {
+            let (exit, hint) = match error {
+                PlanError::Behind { .. } => (Exit::Usage, "leave out --skip-to"),
+                PlanError::UsersIgnored => (
+                    Exit::Refused,
+                    "write `users: true` under `api:`, or add --without-users to restore the data \
+                     without this protection",
+                ),
+                PlanError::UsersDiverge => (
+                    Exit::Refused,
+                    "add --users-as-saved to take the users of the backup, and repeat later \
+                     revocations before you let callers in",
+                ),
+            };
+            Failure::new(exit, error.to_string()).hint(hint)
+        })
     }
 
     /// Restores `backup` into the learner's directory, and prints a summary. `broken` builds the
@@ -168,25 +157,26 @@ impl FoundingLearner {
     pub(crate) fn restore_and_report<R: Read>(
         &self,
         backup: Backup<R>,
+        plan: &Plan,
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<(), Failure> {
-        let next = self.next_value_index(backup.contents().index);
-        let backup = backup.continuing_above(self.highest_revision_seen.unwrap_or_default());
-        let seen = backup.seen().or(self.highest_revision_seen);
-        let keys = self.write_restored_directory(backup, broken)?;
+        let newest = backup.contents().index;
+        let keys = self.write_restored_directory(backup, plan, broken)?;
         output::print_line(&format!(
-            "{} has everything now. Start all nodes of the new cluster; the next value gets index \
-             {next}.\nIt has {}. {}",
+            "{} has everything now. Start all nodes of the new cluster.\nIt has {}.\n{}",
             self.name,
             describe_keys_and_leases(&keys),
-            self.describe_next_revision_above(
-                seen,
-                keys.revision(),
-                &format!("delete {}", self.node_dir.display())
-            )
+            describe_plan(plan, newest, keys.users(), self.now_ms)
         ))?;
         self.print_node_key_note();
-        self.print_restored_users_note(keys.users())
+        let users = plan.users.as_ref().unwrap_or_else(|| keys.users());
+        if !users.users.is_empty() && !self.config.api.users {
+            output::print_to_stderr(
+                "warning: the data has users, and the configuration ignores them\n  hint: write \
+                 `users: true` under `api:` before you start the nodes",
+            );
+        }
+        Ok(())
     }
 
     /// Whether the configuration was generated by `paxosd etcd --print-config`.
@@ -194,46 +184,29 @@ impl FoundingLearner {
         self.config.callers.separate && self.identity.cluster.starts_with("etcd-")
     }
 
-    /// Prints what the operator should check before starting the cluster. `newest` is the newest
-    /// epoch in the saved data.
-    pub(crate) fn print_advice_before_start(&self, newest: &Epoch) -> Result<(), Failure> {
-        match self.continuation.skip_to {
-            Some(to) => output::print_line(&format!(
-                "`paxosd read --all` shows the old values. A restore on another learner needs \
-                 --skip-to {to}."
-            ))?,
-            None => output::print_to_stderr(&format!(
-                "warning: the indices of lost values are used again, so readers of the list can \
-                 miss new ones\n  hint: to prevent that, delete {}, and add --skip-to auto",
-                self.node_dir.display()
-            )),
+    /// Returns how the new cluster checks its callers.
+    fn authentication(&self) -> Authentication {
+        if self.config.api.users {
+            Authentication::Users
+        } else if self.config.api.tokens_file.is_empty() {
+            Authentication::Off
+        } else {
+            Authentication::TokenFile
         }
-        if let Some(warning) =
-            machines::outdated_config_warning(&self.config, self.is_from_etcd_flags(), newest)
-        {
-            output::print_to_stderr(&warning);
-        }
-        Ok(())
     }
 
-    /// Writes the learner's directory from `backup`, and returns the restored key-value store.
-    /// `broken` builds the failure for a damaged backup.
+    /// Writes the learner's directory from `backup`, and returns the key-value store as it is in
+    /// the backup. `broken` builds the failure for a damaged backup.
     fn write_restored_directory<R: Read>(
         &self,
         backup: Backup<R>,
+        plan: &Plan,
         broken: impl Fn(BackupError) -> Failure,
     ) -> Result<Store, Failure> {
-        let Contents { slot, hash, .. } = backup.contents();
-        let mut inputs = self.options.clone();
-        inputs.insert("the data".to_owned(), format!("slot {slot} with the hash {hash:032x}"));
+        let inputs = describe_inputs(backup.contents(), self.choices, plan);
         let restored = with_progress("writing the directory", None, || {
-            restore_directory(
-                &self.node_dir,
-                &self.identity,
-                backup,
-                self.continuation,
-                self.segment_bytes_and_now_ms,
-            )
+            let settings = (self.config.journal.segment_bytes, self.now_ms);
+            restore_directory(&self.node_dir, &self.identity, backup, plan, settings)
         });
         let keys = restored.map_err(|error| restore_failure(error, broken))?;
         restore_notes::clear_failure(&self.config.data_dir).map_err(anyhow::Error::new)?;
@@ -253,44 +226,41 @@ impl FoundingLearner {
         }
         Ok(keys)
     }
+}
 
-    /// Prints a note about the users in the restored `table` of users and roles, if it has any.
-    fn print_restored_users_note(&self, table: &Table) -> Result<(), Failure> {
-        if table.users.is_empty() {
-            return Ok(());
-        }
-        if !self.config.api.users {
-            output::print_to_stderr(
-                "warning: the data has users, and the configuration ignores them\n  hint: write \
-                 `users: true` under `api:` before you start the nodes",
-            );
-        }
-        output::print_line(
-            "The users and roles are as they were saved, without their logins. Repeat later \
-             revocations and changes of passwords; `paxosd users list` shows the users.",
-        )
+/// Leaves the note that keeps the nodes of `config` from forming an empty cluster, unless a learner
+/// here has data.
+fn record_attempt(config: &Config) {
+    let is_empty = |node| check_target(&config.node_dir(node)).is_ok();
+    if config.with_role(Role::Learner).all(is_empty) {
+        // If the note cannot be written, the restore fails too, with a more useful error.
+        drop(restore_notes::record_attempt(&config.data_dir));
     }
 }
 
-/// Returns the options in `args` that affect the restored state, each with its value as text.
-fn describe_options(args: &FounderArgs) -> RestoreInputs {
-    let number = |value: Option<u64>| value.map(|number| number.to_string());
-    let options = [
-        ("--skip-to", number(args.skip_to)),
-        ("--above", number(args.above)),
-        ("--keep-revisions", args.keep_revisions.then(|| "set".to_owned())),
-    ];
-    let entry = |(name, value): (&str, Option<String>)| {
-        (name.to_owned(), value.unwrap_or_else(|| "not set".to_owned()))
+/// Returns everything that must be the same if several learners are restored, for `paxosd why`.
+fn describe_inputs(contents: &Contents, choices: Choices, plan: &Plan) -> RestoreInputs {
+    let Contents { slot, index, hash, .. } = contents;
+    let flag = |is_set| if is_set { "set" } else { "not set" }.to_owned();
+    let users = match &plan.users {
+        Some(users) if users.is_used() => format!("version {}", users.version),
+        Some(_) => "left out".to_owned(),
+        None => "as saved".to_owned(),
     };
-    options.map(entry).into()
+    let inputs = [
+        ("the data", format!("slot {slot} and index {index} with the hash {hash:032x}")),
+        ("the table of users", users),
+        ("--skip-to", plan.skip_to.map_or_else(|| flag(false), |to| to.to_string())),
+        ("--keep-indices", flag(choices.indices == Indices::Keep)),
+        ("--keep-revisions", flag(choices.revisions == Revisions::Keep)),
+    ];
+    inputs.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
 fn restore_failure(error: RestoreError, broken: impl Fn(BackupError) -> Failure) -> Failure {
     match error {
         RestoreError::Occupied { .. } => Failure::new(Exit::Refused, error.to_string())
-            .hint("a new cluster begins without data: move the directories of all nodes away"),
-        RestoreError::Behind { .. } => Failure::new(Exit::Usage, error.to_string()),
+            .hint("a new cluster begins without data: stop all nodes, and move their data away"),
         RestoreError::Backup(error) => broken(error),
         RestoreError::Disk(_) | RestoreError::Log(_) | RestoreError::Checkpoint(_) => {
             Failure::from(anyhow::Error::new(error))

@@ -112,7 +112,7 @@ impl Table {
 
     /// Checks that, while authentication is enabled, the user `root` exists and has the role
     /// `root`.
-    fn check_root_user(&self) -> EditResult {
+    pub(crate) fn check_root_user(&self) -> EditResult {
         if !self.is_enabled {
             return Ok(());
         }

@@ -10,6 +10,7 @@ mod draft;
 mod edit;
 mod index;
 mod known;
+mod lineage;
 mod logins;
 mod replica;
 mod table;
@@ -87,6 +88,14 @@ impl Store {
         table.prepare_import()?;
         self.users.replace_table(&table)?;
         Ok(self)
+    }
+
+    /// Replaces the users and roles with the `table` of another store, and drops all logins.
+    pub(crate) fn replace_users(&mut self, table: &Table) {
+        self.users = Users::default();
+        if table.is_used() {
+            self.users.replace_table(table).expect("the table has fitted into another store");
+        }
     }
 
     pub(crate) fn has_logins(&self) -> bool {

@@ -30,7 +30,7 @@ use bytes::Bytes;
 
 use super::codec::record::{file_record_bytes, take_file_record};
 use crate::types::planted::{Bug, planted};
-use crate::types::xxh3::Hash128;
+use crate::types::xxh3::{Hash128, xxh3_128};
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, FileRecord, FormatVersion, Index, LogLimits, NodeId,
     Operation, Pass, Revision, Slot,
@@ -53,6 +53,7 @@ pub use self::term::Term;
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, Snapshot, StateMachineBytes, StoreBytes};
+use crate::kv::users::Table;
 use crate::kv::{Changes, Limits, REVISIONS_SKIPPED, Refusal, Request, RequestResult, Store};
 
 /// The outcome of one delivered command.
@@ -556,7 +557,8 @@ impl StateMachine {
             // Gaps in the list's indices show that the cluster was restored from a backup. That
             // backup had no key-value store, but the original cluster may have added one later. So
             // skip the revisions that callers may have seen there.
-            self.apply_to_store(&self.skip_revisions(), None, &mut Vec::new()).ok();
+            let skip = Request::Skip(self.store.revision().plus(REVISIONS_SKIPPED));
+            self.apply_to_store(&skip, None, &mut Vec::new()).ok();
         }
         // From `OWN_IDS` on, a new key-value store gets its own cluster id. An existing store keeps
         // its old id, because callers may already have seen it.
@@ -587,23 +589,11 @@ impl StateMachine {
         Index::new(self.list.gaps.values_through(used.last))
     }
 
-    /// Returns the request with which a restore skips revisions. Callers may have seen revisions
-    /// that the backup does not contain, and these must not be reused.
-    #[must_use]
-    pub fn skip_revisions(&self) -> Request {
-        self.skip_revisions_above(Revision::ZERO)
-    }
-
-    /// Like [`Self::skip_revisions`], if callers are known to have seen revisions up to `seen`.
-    pub(crate) fn skip_revisions_above(&self, seen: Revision) -> Request {
-        Request::Skip(self.store.revision().max(seen).plus(REVISIONS_SKIPPED))
-    }
-
-    /// Returns the parameters for skipping revisions, which a cluster that is restored from this
-    /// state uses so that no revision is reused.
-    #[must_use]
-    pub fn jump(&self) -> Jump {
-        Jump::after(self.store.revision(), self.jumped_ms)
+    /// Replaces the users and roles of a restored state, and drops all logins. No slot records this
+    /// change, so other learners must get the result as a snapshot.
+    pub(crate) fn replace_users(&mut self, table: &Table) {
+        self.store.replace_users(table);
+        self.keys_hash = xxh3_128(&[&self.keys_hash.to_le_bytes(), &*table.to_bytes()].concat());
     }
 
     /// Remembers which configuration file was last applied, if `operation` records one.

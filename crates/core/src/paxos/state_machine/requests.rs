@@ -33,8 +33,7 @@ impl StateMachine {
             // Requests from learners and leaders have no session. They are idempotent, so a
             // duplicate changes nothing.
             self.apply_to_store(request, by, changes).ok();
-            self.jumped_ms =
-                Jump::covered_until_ms_of_command(command.id).unwrap_or(self.jumped_ms);
+            self.jumped_ms = Jump::time_ms_of_command(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use paxosd_core::backup::archive::{
     ArchiveError, Archiver, Base, Catalog, Chain, Target, discard, expire,
 };
-use paxosd_core::backup::{Backup, Continuation};
+use paxosd_core::backup::{Authentication, Backup, Choices, Contents, Facts, Plan};
 use paxosd_core::kv::KeyRange;
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::state_machine::{Jump, StateMachine};
@@ -191,8 +191,14 @@ pub(super) fn revisions_rise_with_each_restore_and_stay_short() {
         let (highest, now_ms) = (world.cluster.log.store().revision(), world.cluster.now_ms + 1);
         world.cluster.epoch = first.clone();
         let (mut log, seen) = world.extract(Target::Newest).expect("the archive is sound");
-        Continuation::default().deliver_above(&mut log, seen, now_ms);
-        let jump = log.jump().batch(ground::proposer(0).node(), now_ms);
+        // Revisions that are ahead of the clock rise only by what the archive knows.
+        let ahead = Revision::new(Jump::SHORT_END.get() / 4);
+        let later = Facts { revision: seen.max(ahead), ..Facts::default() };
+        let plan =
+            Plan::decide(Choices::default(), &Facts::of(&log), &[later], Authentication::Users);
+        let plan = plan.expect("nothing speaks against it");
+        plan.apply("new", &Contents::of(first.clone(), &log), &mut log, now_ms);
+        let jump = plan.jump.expect("it is the default").batch(ground::proposer(0).node(), now_ms);
         world.cluster = Cluster::new(Some(log), now_ms, SimRng::of_seed(seed));
         world.cluster.choose(jump);
         let revision = world.cluster.log.store().revision();

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_config::{Config, NodeConfig};
+use paxosd_core::backup::Plan;
 use paxosd_core::kv::Store;
 use paxosd_core::takeover::{Decision, Import};
-use paxosd_storage::{
-    Backup, Continuation, Identity, directory_of, replace_private, restore_directory,
-};
+use paxosd_storage::{Backup, Identity, directory_of, replace_private, restore_directory};
 use serde::{Deserialize, Serialize};
 
 use super::etcd_folders::sync_folder;
@@ -93,7 +92,7 @@ impl Staging {
             &folder,
             &Identity { cluster, node: learner.id, role: learner.role },
             Backup::of_keys_in_term(store, config.log_limits(), term),
-            Continuation { skip_to: None, keeps_revisions: true },
+            &Plan::default(),
             (config.journal.segment_bytes, u64::try_from(now.as_millis()).unwrap_or(u64::MAX)),
         );
         written.map(drop).map_err(|error| {

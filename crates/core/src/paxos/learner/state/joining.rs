@@ -18,7 +18,7 @@ use crate::paxos::learner::notices::Notices;
 use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::tally::Chosen;
 use crate::paxos::message::{Accepted, Identity, Outbound, ToLearner, ToProposer};
-use crate::paxos::state_machine::StateMachine;
+use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
     AcceptorId, Epoch, EpochId, Instant, LearnerId, NodeId, ProposerId, Role, Slot,
@@ -264,6 +264,6 @@ impl Backup {
         if found.number() > 1 && !has_caught_up && !planted(Bug::DisownRestored) {
             return found.limits != self.epoch.limits || found.seal() <= self.epoch.seal();
         }
-        self.epoch != found.without_members()
+        Jump::merge_restored(&self.epoch, &found.without_members()).is_none()
     }
 }

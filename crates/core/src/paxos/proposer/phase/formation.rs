@@ -25,6 +25,7 @@ use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
+use crate::paxos::state_machine::Jump;
 use crate::types::planted::{Bug, planted};
 use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Membership, Role};
 
@@ -244,7 +245,7 @@ impl Formation {
             learners: config.learners.clone(),
             // A restored cluster keeps the limits of its backup, so that the same commands have the
             // same outcomes as before.
-            limits: backup.map_or(config.limits, |epoch| epoch.limits),
+            limits: backup.as_ref().map_or(config.limits, |epoch| epoch.limits),
             succession: backup.and_then(|epoch| epoch.succession),
             machines: None,
         });
@@ -291,12 +292,13 @@ impl Formation {
 
     /// Returns the backup with which the cluster begins, if a learner was restored. The error names
     /// a learner that has restored a different backup.
-    fn restored_backup(&self) -> Result<Option<&Epoch>, LearnerId> {
+    fn restored_backup(&self) -> Result<Option<Epoch>, LearnerId> {
         let Some((_, first)) = self.restored_learners.first_key_value() else { return Ok(None) };
-        match self.restored_learners.iter().find(|(_, epoch)| *epoch != first) {
-            Some((learner, _)) => Err(*learner),
-            None => Ok((!planted(Bug::FormBesideRestored)).then_some(first)),
+        let mut merged = first.clone();
+        for (learner, epoch) in &self.restored_learners {
+            merged = Jump::merge_restored(&merged, epoch).ok_or(*learner)?;
         }
+        Ok((!planted(Bug::FormBesideRestored)).then_some(merged))
     }
 
     /// Reports which nodes the formation is waiting for: the acceptors that have not replied. Once

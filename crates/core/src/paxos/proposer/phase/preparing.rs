@@ -251,9 +251,8 @@ impl Preparing {
         out: &mut Vec<Effect>,
     ) -> (WonElection, Option<Epoch>) {
         let ballot = self.ballot;
-        // In a cluster that was restored from a backup, the first slot holds a command that skips
-        // revisions, so that none is reused. Propose that command unless the slot has a value
-        // already.
+        // In a cluster that was restored from a backup, the first slot skips indices and
+        // revisions, so that none is reused. Propose that jump unless the slot has a value already.
         let jump = Jump::of(shared.cluster.epoch()).filter(|_| !planted(Bug::LeadWithoutJump));
         if let Some((slot, jump)) = jump {
             let batch = jump.batch(shared.config.me.node(), shared.config.clock_ms(now));
