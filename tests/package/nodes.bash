@@ -79,7 +79,7 @@ soon on machine1 'paxosd send "after the backup"'
 on_each "sudo systemctl stop 'paxosd@*'"
 on_each 'sudo mkdir /var/lib/paxosd/old'
 on_each 'sudo mv /var/lib/paxosd/{acceptor,learner}1 /var/lib/paxosd/old/'
-restore='sudo -u paxosd paxosd restore /srv/backup/Mon.backup --skip-to auto'
+restore='sudo -u paxosd paxosd restore /srv/backup/Mon.backup'
 as_shown machine1 "$restore --config /etc/paxosd/cluster.yaml --name learner1"
 
 # While no node runs, TLS and tokens are a change of the files alone.
@@ -143,7 +143,7 @@ copy_old='sudo tar -C /var/lib/paxosd -c old | ssh root@10.0.0.1 tar -C /var/lib
 is_shown "$copy_old"
 on machine2 "${copy_old% | ssh*}" | on machine1 "${copy_old#*10.0.0.1 }"
 # In a script, nobody can answer its question.
-recover='sudo -u paxosd paxosd recover /var/lib/paxosd/old --skip-to auto'
+recover='sudo -u paxosd paxosd recover /var/lib/paxosd/old'
 recover+=' --config /etc/paxosd/cluster.yaml --name learner1'
 is_shown "$recover"
 on machine1 "$recover --yes"

@@ -72,7 +72,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
 
     let skip = SKIP_TO.to_string();
     let restored = paxosd(&cluster, "restore", &file, &["--name", "learner1", "--skip-to", &skip]);
-    assert!(done(&restored).contains("the next value gets index 5000"));
+    assert!(done(&restored).contains("The next value gets index 5000"));
     cluster.start_all();
     let next = cluster.client(1).send("after the restore").unwrap();
     assert_eq!((next.status, &next.json["index"]), (200, &json!(SKIP_TO)));

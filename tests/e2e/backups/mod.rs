@@ -3,4 +3,5 @@
 pub(crate) mod archive;
 pub(crate) mod backup_files;
 mod recover;
+mod safe_restores;
 mod series;

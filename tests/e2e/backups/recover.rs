@@ -64,8 +64,7 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
         "If a majority of the old acceptors still runs or can come back, answer no.",
         "gets all values from index 1 to 301",
         "Newer values are lost, even if they were confirmed",
-        "The next value gets index 302",
-        "may have seen index 302 or a higher one",
+        "New values get far higher indices",
     ] {
         assert!(said.contains(line), "{line}: {said}");
     }
@@ -88,11 +87,12 @@ fn a_new_cluster_gets_everything_that_a_learner_had() {
 
     cluster.start_all();
     let next = cluster.client(1).send("after the loss").unwrap();
-    assert_eq!((next.status, &next.json["index"]), (200, &json!(302)));
+    assert!(next.json["index"].as_u64() > Some(1 << 40), "{}", next.json);
     let again = cluster.client(2).send_as("order-1", "first").unwrap();
     assert_eq!((again.status, &again.json["index"]), (200, &json!(1)));
     for learner in cluster.names_of(Role::Learner) {
-        assert_eq!(cluster.values(&learner)[..301], values, "{learner}");
+        let old = cluster.node_caller(&learner).get("/get-values?from=1&limit=301").unwrap();
+        assert_eq!(old.json["values"].as_array(), Some(&values), "{learner}");
     }
 }
 
@@ -133,11 +133,14 @@ fn a_value_that_only_an_acceptor_has_gets_a_new_index() {
         paxosd(&cluster, "recover", &learner, &args)
     };
     let warns = |acceptor: &String| {
-        let said = String::from_utf8(recover(&old(acceptor), &[]).stdout).unwrap();
+        let said = String::from_utf8(recover(&old(acceptor), &["--keep-indices"]).stdout).unwrap();
         said.contains("only acceptors have, as index 2 to 2")
             && said.contains("Callers may have seen other values at these indices.")
     };
     let acceptor = acceptors.iter().find(|it| warns(it)).expect("an acceptor has the value");
+    let by_default = String::from_utf8(recover(&old(acceptor), &[]).stdout).unwrap();
+    let (_, rest) = by_default.split_once("only acceptors have, as index ").expect(&by_default);
+    assert!(rest.split(' ').next().unwrap().parse::<u64>().unwrap() > 1_000_000_000, "{rest}");
     let said = done(&recover(&old(acceptor), &["--skip-to", "5000", "--yes"]));
     assert!(said.contains("only acceptors have, as index 5000 to 5000"), "{said}");
 

@@ -37,7 +37,6 @@ fn keys_move_from_etcd_and_back_with_their_revisions_versions_and_leases() {
 
     let said = done(&restore(&cluster, &file, &[]));
     assert!(said.contains("24 keys and 2 leases at revision 62"), "{said}");
-    assert!(said.contains("users and roles are not taken over"), "{said}");
     cluster.start_processes(&processes(cluster.names()));
     let port = cluster.node("client1").api_port;
     let client = Server::at(port);

@@ -52,7 +52,7 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
         for learner in learners {
             let said = done(&paxosd(&cluster, "restore", &file, &["--name", learner]));
             assert!(said.contains(&contents) && said.contains("far higher revision"), "{said}");
-            assert!(said.contains("--above REVISION") && !said.contains("Lua"), "{said}");
+            assert!(!said.contains("Lua"), "{said}");
             assert_eq!(fs::metadata(cluster.data_dir().join(learner)).unwrap().mode() & 0o077, 0);
         }
         cluster.start_processes(&processes(cluster.names()));
@@ -83,7 +83,7 @@ fn each_restore_of_a_backup_continues_above_all_earlier_revisions() {
     assert!(nearly.contains("Lua"), "the jump ends above the limit: {nearly}");
     cluster.wipe("learner1");
     let said = done(&restore(&[&long]));
-    assert!(said.contains(&format!("above {long}")) && said.contains("Lua"), "{said}");
+    assert!(said.contains("Lua"), "{said}");
     cluster.start_processes(&processes(cluster.names()));
     assert!((9 * LUA_END..1 << 53).contains(&put(&cluster, "lost")));
 

@@ -182,7 +182,7 @@ fn a_cursor_goes_on_after_a_restore_unless_it_has_passed_lost_values() {
     assert_eq!(at_end["cursor"], kept["cursor"]);
     drop(old);
     // The last restore leaves a second gap beside the first.
-    for skip in [&[][..], &["--skip-to", "5000"], &["--skip-to", "auto"]] {
+    for skip in [&["--keep-indices"][..], &["--skip-to", "5000"], &[]] {
         let mut new = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
         done(&paxosd(&new, "restore", &file, &[&["--name", "learner1"], skip].concat()));
         new.start_all();

@@ -125,7 +125,7 @@ fn the_index_of_another_history_is_not_used() {
     drop(old);
 
     let mut new = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
-    done(&paxosd(&new, "restore", &backup, &["--name", "learner1"]));
+    done(&paxosd(&new, "restore", &backup, &["--name", "learner1", "--keep-indices"]));
     new.deadline += EXTRA_TIME;
     new.start_all();
     fill(&new, BATCHES..2 * BATCHES);

@@ -146,7 +146,7 @@ fn old_writes_of_keys_leave_the_disk_and_a_wiped_learner_still_gets_all_values()
     drop(cluster);
 
     let mut cluster = Cluster::prepare(small);
-    done(&paxosd(&cluster, "restore", &file, &["--name", "learner1"]));
+    done(&paxosd(&cluster, "restore", &file, &["--name", "learner1", "--keep-indices"]));
     cluster.start_all();
     assert_eq!(caught_up_values(&cluster), values);
 }

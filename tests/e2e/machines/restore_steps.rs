@@ -71,22 +71,40 @@ fn twelve_printed_commands_restore_three_running_machines() {
         let said = sh(&site, &command);
         assert!(said.contains(refusal), "{said}");
     }
+    // Nor does the folder of another machine, or of another cluster with the same name.
+    site.ok("init 127.0.0.21 127.0.0.22 --dir other");
+    site.ok("init --restore --dir other");
+    site.ok("init --restore");
+    let install = |folder| format!("sudo paxosd restore BACKUP --install ../{folder}");
+    for (folder, refusal) in [
+        ("paxosd-cluster/machine3", "this host is machine2, but the folder is for machine3"),
+        ("other/machine2", "this host belongs to another cluster"),
+    ] {
+        let said = sh(&site, &format!("cd machine2; ! {}", install(folder)));
+        assert!(said.contains(refusal), "{said}");
+    }
     site.wait_for("why", "All is well.");
+
+    let replace = format!("{} --replace-other", install("paxosd-cluster/machine3"));
+    let saved = "ls before-restore-1/machine2.key";
+    sh(&site, &format!("cd machine2; {replace}; ls data/before-restore-2/learner2; {saved}"));
 }
 
 #[test]
-fn a_prepared_machine_forms_no_empty_cluster_after_a_failed_restore_or_a_lost_disk() {
+fn a_wrong_input_changes_nothing_and_a_prepared_machine_forms_no_empty_cluster() {
     let mut site = cluster_of(1, Path::new(PROGRAM));
     sh(&site, STAND_INS);
     site.ok("backup BACKUP");
     let steps = printed_steps(&site);
     follow(&mut site, &steps[..1]);
 
-    sh(&site, "cd machine1; ! sudo paxosd restore mistyped --install machine1");
-    site.kill("machine1");
-    launch(&mut site, Path::new(PROGRAM), "machine1");
-    wait_for_why(&site, "after `paxosd init --restore`, that step is still missing");
-    wait_for_why(&site, "A restore has failed");
+    let files = "cd machine1; ls data; cksum *.crt *.key cluster.yaml";
+    let before = sh(&site, &format!("head -c -9 BACKUP >machine1/cut; mkdir machine1/no; {files}"));
+    for input in ["mistyped", "cut", "- <cut", "no", "BACKUP --at 14:05"] {
+        sh(&site, &format!("cd machine1; ! sudo paxosd restore {input} --install machine1"));
+        assert_eq!(sh(&site, files), before, "{input}");
+    }
+    assert_eq!(site.ok("keys get hello"), "world", "the machine still runs");
 
     follow(&mut site, &steps);
     site.wait_for("why", "All is well.");
@@ -153,7 +171,7 @@ fn a_member_with_the_printed_flags_starts_only_after_its_restore() {
 }
 
 #[test]
-fn an_empty_cluster_warns_of_a_failed_restore_until_the_note_is_deleted() {
+fn no_empty_cluster_forms_after_a_failed_restore_until_the_note_is_deleted() {
     let mut group = Group::of::<1>("http");
     sh(&group.site, &format!("{}; paxosd backup saved; head -c -9 saved >cut", calling(&group)));
     for failure in [
@@ -164,16 +182,21 @@ fn an_empty_cluster_warns_of_a_failed_restore_until_the_note_is_deleted() {
         group.wipe(0);
         print_config(&group);
         sh(&group.site, &format!("! {failure}"));
-        group.start_all();
-        group.members[0].put(&group.site);
-        group.why("Warning: A restore has failed, and learner1 then started without data.");
+        group.members[0].start(&mut group.site, "");
+        // Without a cluster, nobody can log in at the callers' port.
+        let why = "why --config m1.etcd/from-flags.yaml";
+        group.site.wait_for(why, "A restore has failed on learner1, so the nodes refuse");
     }
-    group.stop_all();
-    group.start_all();
-    group.why("m1.etcd/restore-failed");
     assert!(group.site.log("m1").contains("a restore on this machine has failed"));
+    // The files of the nodes that have waited are no obstacle.
+    group.stop_all();
+    sh(&group.site, &restore_member("- <saved"));
+    group.start_all();
+    group.members[0].assert_has_key(&group.site);
 
-    fs::remove_file(group.site.path("m1.etcd/restore-failed")).unwrap();
+    group.wipe(0);
+    sh(&group.site, &format!("! {}; rm m1.etcd/restore-failed", restore_member("mistyped")));
+    group.start_all();
     group.why("All is well.");
 }
 
@@ -182,17 +205,18 @@ fn why_names_the_option_in_which_the_restores_of_two_machines_differ() {
     let mut site = cluster(Path::new(PROGRAM));
     site.ok("backup saved");
     site.ok("init --restore");
-    for (name, backup) in MACHINES.into_iter().zip(["saved", "saved", "mistyped || true"]) {
+    let inputs = ["saved", "saved --keep-indices", "mistyped || true"];
+    for (name, backup) in MACHINES.into_iter().zip(inputs) {
         site.kill(name);
-        let restore = format!("paxosd restore --skip-to auto --name {name} ../{backup}");
+        let restore = format!("paxosd restore --name {name} ../{backup}");
         sh(&site, &format!("rm -r {name}; cp -rL paxosd-cluster/{name} .; cd {name}; {restore}"));
     }
     for name in MACHINES {
         launch(&mut site, Path::new(PROGRAM), name);
     }
 
-    let why = wait_for_why(&site, "were restored differently: --skip-to is ");
-    assert!(!why.contains("--above") && !why.contains("the data is"), "{why}");
+    let why = wait_for_why(&site, "were restored differently: --keep-indices is ");
+    assert!(!why.contains("--skip-to") && !why.contains("the data is"), "{why}");
     assert!(why.contains("stop learner2, move its directory away, and start it again"), "{why}");
 
     site.kill("machine2");
@@ -246,5 +270,5 @@ fn print_config(group: &Group) {
 
 /// Returns the command that restores `backup` on the member `m1`.
 fn restore_member(backup: &str) -> String {
-    format!("paxosd restore {backup} --skip-to auto --config member.yaml --name m1")
+    format!("paxosd restore {backup} --config member.yaml --name m1")
 }

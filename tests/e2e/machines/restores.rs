@@ -33,7 +33,6 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
     );
     site.wait_for("why", "All is well.");
     undo_and_back_up(&site, "true");
-    sh(&site, "paxosd users add fired --may read; paxosd users revoke fired");
     archiver.stop();
     for from in ["monday.backup".to_owned(), format!("{ARCHIVE} --revision 2")] {
         let said = sh(
@@ -44,7 +43,6 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
             said.contains("lacks machine2, machine3, machine4; it also lists machine1"),
             "{said}"
         );
-        assert_eq!(said.contains("or roles: fired"), from.contains("--revision"), "{said}");
     }
 
     let restore = shown("archive", "sh -ac").replace("NAME", "machine2");
@@ -77,7 +75,7 @@ fn bring_back_members(scheme: &'static str) {
     assert!(said.contains("lacks c, d; it also lists m1"), "{said}");
     let prepare = said.lines().find(|it| it.contains("paxosd init --restore")).unwrap().to_owned();
 
-    let recover = "paxosd recover old --skip-to auto --config member.yaml --name NAME --yes";
+    let recover = "paxosd recover old --config member.yaml --name NAME --yes";
     for (prepare, begin) in [(prepare.clone(), &*restore), (prepare.replace("d=", "e="), recover)] {
         let printed = sh(&group.site, &prepare);
         let blocks = printed.split("\n\n").skip(1).map(|it| it.split_once(":\n").unwrap());
@@ -202,8 +200,7 @@ fn a_dead_archiver_is_missed_by_later_members_until_it_is_retired() {
     sh(&group.site, "mv b.etcd new1.etcd");
     let restore = shown("archive", "--config member.yaml");
     begin_on_first(&mut group, &format!("! {}", restore.replace("$ARCHIVE", "mistyped")));
-    let refusal = group.refusal(&group.members[0], "");
-    assert!(refusal.contains("restore"), "{refusal}");
+    assert!(group.site.path("new1.etcd/restore-failed").exists());
     begin_on_first(&mut group, &restore);
     assert!(group.site.path("new1.etcd/learner1/archives.json").exists(), "it expects an archiver");
     let line = format!("etcd {}", group.members[0].flags);
@@ -219,7 +216,7 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
     let next = |values: &mut Values| {
         runtime.block_on(values.next_page()).map(Option::unwrap).map_err(|it| it.kind())
     };
-    for skip in ["--skip-to auto", ""] {
+    for has_gap in [true, false] {
         let mut group = Group::of::<1>("http");
         let (port, at) = (group.members[0].port, calling(&group));
         let client = Client::builder([group.url(port)])
@@ -238,20 +235,20 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         let mut waiting = client.values(1).follow();
         runtime.block_on(waiting.skip_to_last(0)).unwrap();
 
-        let restore = format!("paxosd restore saved {skip} --config member.yaml --name NAME");
+        let restore = "paxosd restore saved --config member.yaml --name NAME";
         // The first reader steps over the gap of a restore that is then repeated, or not.
-        let gap = if skip.is_empty() { "--skip-to 3" } else { "" };
+        let (gap, skip) = if has_gap { ("", "") } else { ("--skip-to 3", "--keep-indices") };
         begin_on_first(&mut group, &format!("{restore} {gap}"));
         group.start_all();
         while early.next_index() == 2 {
             runtime.block_on(timeout(Duration::from_secs(1), early.next_page())).unwrap_err();
         }
         assert_eq!(sh(&group.site, &format!("{at}; paxosd read --limit 5")), "\"saved\"\n");
-        let stood_at = if skip.is_empty() { 2 } else { early.next_index() };
+        let stood_at = if has_gap { early.next_index() } else { 2 };
         let resumed = client.values(stood_at).after_request(&saved);
-        let said = begin_on_first(&mut group, &restore);
+        let said = begin_on_first(&mut group, &format!("{restore} {skip}"));
         assert!(said.contains("The old token brings back"), "{said}");
-        assert_eq!(said.contains("are used again"), skip.is_empty(), "{said}");
+        assert_eq!(said.contains("may have seen before"), !has_gap, "{said}");
         group.start_all();
         group.wait_until_healthy();
         let read = sh(
@@ -269,7 +266,7 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         let history = runtime.block_on(client.read(None, None)).unwrap().history.clone().unwrap();
         let watch = raw::call(port, "HEAD", "/watch", &[], b"");
         assert_eq!(watch.header("paxos-history"), Some(&*history));
-        if !skip.is_empty() {
+        if has_gap {
             let gone = raw::get(port, "/watch?from=3").problem(410, "Value deleted");
             assert_eq!(gone["skipped"]["first_index"], 2);
         }

@@ -87,7 +87,7 @@ fn a_wrong_key_and_a_bad_object_are_named_and_leave_no_result() {
         for line in ["archive extract archive out", "restore archive --name learner1"] {
             fails(paxosd(&cluster, &format!("{line} {options}")), error);
             assert_eq!(entries(&dir), before);
-            assert_eq!(entries(&dir.join("learner1")), [dir.join("learner1/restoring")]);
+            assert!(dir.join("restore-failed").exists() && !dir.join("learner1").exists());
         }
     };
     both_fail("--key-file other", "key");
@@ -205,7 +205,8 @@ fn the_archive_survives_faults_of_archivers_s3_and_learners() {
     second.stop();
 
     wipe_all(&mut cluster);
-    done(&with_s3(&cluster, "restore s3://backups/paxos --name learner1").output().unwrap());
+    let restore = "restore s3://backups/paxos --name learner1 --keep-indices";
+    done(&with_s3(&cluster, restore).output().unwrap());
     cluster.start_all();
     books.check(&cluster.values("learner2"));
 }

@@ -61,7 +61,7 @@ fn a_copy_with_other_times_needs_the_key_of_its_newest_chain_too() {
 }
 
 #[test]
-fn a_restore_fetches_ahead_outlasts_throttling_and_marks_its_directory_first() {
+fn a_restore_fetches_ahead_outlasts_throttling_and_leaves_a_note_if_it_fails() {
     let (mut cluster, s3) = (start(), FakeS3::start());
     let mut archiver = Running::archiver(with(&s3, &cluster, "archive run --interval-ms 100"));
     for number in 0..10 {
@@ -89,7 +89,7 @@ fn a_restore_fetches_ahead_outlasts_throttling_and_marks_its_directory_first() {
     let refused = third.clone();
     s3.set_trouble(move |_, key| (key == refused).then(|| error(400, "ExpiredToken")));
     fails(with(&s3, &cluster, "restore --name learner1"), "check AWS_ACCESS_KEY_ID");
-    assert!(cluster.data_dir().join("learner1/restoring").exists());
+    assert!(cluster.data_dir().join("restore-failed").exists());
 
     let (began, open, most) = (OnceLock::new(), AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
     let counted = most.clone();

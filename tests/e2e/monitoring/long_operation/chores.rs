@@ -252,7 +252,9 @@ impl Year {
         }
         self.deliver_to_all();
         let name = learner.replace("machine", "learner");
-        self.hosts.run_on(&learner, &format!("restore {} --name {name}", file.display())).unwrap();
+        // Nothing is lost, and the checks of the list expect no gap.
+        let restore = format!("restore {} --name {name} --keep-indices", file.display());
+        self.hosts.run_on(&learner, &restore).unwrap();
         for name in &all {
             self.hosts.start(name);
         }
