@@ -55,7 +55,8 @@ impl World {
         let seen = seen.unwrap_or(0);
         let unnamed = if rng.random_bool(0.2) { Indices::Keep } else { Indices::Skip };
         let indices = skip_to.map_or(unnamed, Indices::SkipTo);
-        let index = Index::new(if indices == Indices::Skip { seen } else { 0 });
+        let has_old_index = indices == Indices::Skip && rng.random_bool(0.5);
+        let index = Index::new(if has_old_index { seen } else { 0 });
         let old = Facts { index, revision: Revision::new(seen), ..Facts::default() };
         let choices = Choices { indices, revisions, ..Choices::default() };
         let plan = Plan::decide(
@@ -66,9 +67,11 @@ impl World {
         );
         let plan = plan.expect("the choices are valid");
         entries.extend(plan.apply(CLUSTER, backup.contents(), &mut log, 0).1);
-        // Another cluster began with the same backup a moment ago, and had the same callers.
-        let elsewhere = plan.jump.and_then(|jump| jump.index_at(CLOCK_MS - 1));
-        let elsewhere = elsewhere.filter(|_| seen == 0).unwrap_or_default();
+        // Another cluster began with the same backup a moment ago, and had the same callers. If the
+        // indices are ahead of the clock, two jumps differ, but the later need not be higher.
+        let earlier_jump = plan.jump.filter(|_| old.index == Index::ZERO);
+        let elsewhere =
+            earlier_jump.and_then(|jump| jump.index_at(CLOCK_MS - 1)).unwrap_or_default();
         let answered = skip_to.map_or(log.index(), Index::previous).max(old.index).max(elsewhere);
         let Some(node) = self.nodes.get(&learner.node()) else { return };
         let mut files = SimStorage(Rc::clone(&node.disk));
@@ -82,9 +85,9 @@ impl World {
             self.on_keys_delivered(slot);
         }
         self.oracle.on_restored(&delivered, answered);
-        let elsewhere = plan.jump.and_then(|jump| jump.revision_at(CLOCK_MS - 1));
-        if let Some((keys, revision)) = self.keys.as_mut().zip(elsewhere) {
-            keys.on_answered_elsewhere(revision.max(old.revision));
+        let elsewhere = earlier_jump.and_then(|jump| jump.revision_at(CLOCK_MS - 1));
+        if let Some(keys) = self.keys.as_mut().filter(|_| plan.skips_revisions()) {
+            keys.on_answered_elsewhere(elsewhere.unwrap_or_default().max(old.revision));
         }
     }
 
