@@ -100,6 +100,9 @@ pub struct RestoreArgs {
     /// backup. The files are installed in /etc/paxosd, or beside the file that --config names.
     #[arg(long, value_name = "FOLDER", conflicts_with = "name")]
     pub install: Option<PathBuf>,
+    /// Restore a snapshot in etcd's format although it lacks the list that its cluster had.
+    #[arg(long)]
+    pub without_list: bool,
     /// Install FOLDER although this host has the files of another cluster or machine.
     #[arg(long, requires = "install")]
     pub replace_other: bool,

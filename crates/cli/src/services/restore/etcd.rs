@@ -14,6 +14,7 @@ use paxosd_core::types::{FormatVersion, Revision};
 use paxosd_etcd::{Saved, SavedError};
 
 use super::FoundingLearner;
+use crate::output::count_with_noun;
 use crate::output::exit::{Exit, Failure};
 use crate::services::backup_file::unusable_backup_failure;
 
@@ -45,14 +46,17 @@ pub(crate) fn is_snapshot(file: &Path) -> bool {
 
 /// Reads and verifies the snapshot `file`, and returns it as a backup for `founder`. Warnings are
 /// passed to `warn`.
+///
+/// Fails if the file lacks the list of its cluster, unless `without_list` is set.
 pub(super) fn read_snapshot(
     file: &Path,
+    without_list: bool,
     founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<Backup<impl Read + use<>>, Failure> {
     let config = &founder.config;
     require_format(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
-    let store = read_snapshot_into_store(file, founder, warn)?;
+    let store = read_snapshot_into_store(file, without_list, founder, warn)?;
     let max_bytes = store.usage().total_bytes_max;
     if config.keys.max_bytes.is_none() && max_bytes > Quota::NEW.max_bytes {
         warn(format!(
@@ -70,7 +74,7 @@ pub(crate) fn restore_snapshot_quietly(
     founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<(), Failure> {
-    let backup = read_snapshot(file, founder, warn)?;
+    let backup = read_snapshot(file, true, founder, warn)?;
     let plan = founder.plan(&Facts::of(backup.log()), &[])?;
     founder
         .write_restored_directory(backup, &plan, |error| unusable_backup_failure(file, &error))
@@ -78,8 +82,11 @@ pub(crate) fn restore_snapshot_quietly(
 }
 
 /// Reads the etcd snapshot `file` into a key-value store. Warnings are passed to `warn`.
+///
+/// Fails if the file lacks the list of its cluster, unless `without_list` is set.
 fn read_snapshot_into_store(
     file: &Path,
+    without_list: bool,
     founder: &FoundingLearner,
     warn: &mut dyn FnMut(String),
 ) -> Result<Store, Failure> {
@@ -89,6 +96,17 @@ fn read_snapshot_into_store(
     let mut saved = Saved::open(opened).map_err(|error| import.damage_failure(&error))?;
     if !saved.has_checksum() {
         warn(format!("{} has no checksum, so damage may go unnoticed", file.display()));
+    }
+    if let Some(list) = saved.omitted_list() {
+        let values = count_with_noun(list.count, "value");
+        let lack = format!("lacks the list, which had {values}, through index {}", list.last_index);
+        if !without_list {
+            return Err(import.failure(Exit::Refused, &format!("it {lack}")).hint(
+                "restore a backup of paxosd or an archive, which have the list; or add \
+                 --without-list to restore only the keys",
+            ));
+        }
+        warn(format!("{} {lack}", file.display()));
     }
     // Import the earlier versions of the keys only with `--keep-revisions`. Otherwise the new
     // cluster starts at a far higher revision, and treats all earlier revisions as compacted.

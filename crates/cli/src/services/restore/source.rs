@@ -19,6 +19,7 @@ use crate::output::exit::{Exit, Failure};
 use crate::output::progress::with_progress;
 use crate::services::archive::{extract_state_at, is_archive};
 use crate::services::backup_file::{STDIO_FILE_NAME, open_file_or_stdin, unusable_backup_failure};
+use crate::services::backup_series::BackupSeries;
 
 /// An input that was read to its end, and has passed all checks.
 pub(crate) struct Source {
@@ -54,11 +55,12 @@ impl Source {
                 .hint("options such as --at and --key-file need s3://BUCKET/PATH or a directory"));
         }
         if etcd::is_snapshot(file) {
-            let backup = etcd::read_snapshot(file, founder, &mut |text| {
+            let backup = etcd::read_snapshot(file, args.without_list, founder, &mut |text| {
                 output::print_to_stderr(&format!("warning: {text}"));
             })?;
             return Ok(Self { epoch: None, ..Self::of_loaded(file, backup) });
         }
+        BackupSeries::new(file, None).print_kept_files();
         Self::of_backup_file(file, founder)
     }
 
