@@ -198,6 +198,7 @@ fn answer(effect: &Effect) -> Option<ToProposer> {
                 accepted: Vec::new(),
                 next_slot: None,
                 trimmed_slot: Slot::ZERO,
+                learned_slot: Slot::ZERO,
                 led: Vec::new(),
             })
         }

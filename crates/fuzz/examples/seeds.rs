@@ -430,6 +430,7 @@ fn to_proposers() -> Vec<Message> {
             accepted: accepted(),
             next_slot: Some(slot),
             trimmed_slot: slot,
+            learned_slot: slot,
             led: vec![(slot, ballot)],
         },
         ToProposer::Vote(vote()),

@@ -125,6 +125,11 @@ impl Neighbours {
         machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
+    /// Returns whether every node of this process has loaded its data, and receives messages.
+    pub(super) fn have_all_started(&self) -> bool {
+        self.started_nodes.read().len() == self.nodes.len()
+    }
+
     /// How many nodes this process runs.
     #[must_use]
     pub fn count(&self) -> usize {

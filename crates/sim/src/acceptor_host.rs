@@ -197,6 +197,7 @@ impl AcceptorHost {
                 return vec![Output::FalseDamage(file.to_string())];
             }
         }
+        durable.tick(now);
         let free_bytes = self.disk.borrow().free_bytes();
         let reports = self.space.report(now, durable.space(free_bytes, self.journal_bytes_max));
         match durable.repair().and_then(|durable| durable.turn(requests)) {
@@ -253,6 +254,7 @@ impl AcceptorHost {
 fn open(config: &AcceptorConfig, disk: &SharedDisk) -> Result<Durable<SimStorage>, JournalError> {
     let config = AcceptorConfig { storage: disk.borrow().id, ..config.clone() };
     let (mut durable, _) = Durable::open(config, SimStorage(Rc::clone(disk)))?;
+    durable.await_learners();
     if disk.borrow().has_old_journal {
         durable.after_damage();
     }

@@ -16,6 +16,7 @@
 //! - `fleet`: whole machines that come, move and go by calls and edits.
 //! - `faults`, `workload`: the faults, and the callers meanwhile.
 //! - `mishaps`: faults that destroy no byte, but mislead a machine.
+//! - `old_copies`: old copies of directories that are put back.
 //! - `removals`: an acceptor that returns after it was removed.
 //! - `split`: partitions that last, and what must work meanwhile.
 //! - `kv`: the callers that use keys, leases and locks, and the rules for these.
@@ -64,6 +65,7 @@ pub mod model;
 mod mounts;
 pub mod museum;
 mod network;
+mod old_copies;
 mod options;
 mod oracle;
 pub mod plan;

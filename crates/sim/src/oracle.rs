@@ -150,6 +150,8 @@ pub(crate) struct Oracle {
     key_uses: BTreeMap<IdempotencyKey, Index>,
     durable: BTreeMap<LearnerId, Slot>,
     wiped_learners: BTreeSet<LearnerId>,
+    /// The acceptors that got an old copy of their directory.
+    old_copies: BTreeSet<AcceptorId>,
     /// What had been answered when each learner began with an empty directory.
     began_at: BTreeMap<LearnerId, Index>,
     answered: Index,
@@ -184,6 +186,7 @@ impl Oracle {
             key_uses: BTreeMap::new(),
             durable: BTreeMap::new(),
             wiped_learners: BTreeSet::new(),
+            old_copies: BTreeSet::new(),
             began_at: BTreeMap::new(),
             answered: Index::ZERO,
             subject: Subject::default(),
@@ -528,6 +531,18 @@ impl Oracle {
                  trimmed {trimmed}, and without its vote in slot {forgotten:?}"
             )
         });
+    }
+
+    /// An acceptor got an old copy of its directory, so it is not held to its earlier replies.
+    /// What was chosen must still never change.
+    pub(crate) fn on_old_copy(&mut self, acceptor: AcceptorId) {
+        self.acceptors.retain(|(id, _), _| *id != acceptor);
+        self.old_copies.insert(acceptor);
+    }
+
+    /// Whether `acceptor` got an old copy of its directory.
+    pub(crate) fn has_old_copy(&self, acceptor: AcceptorId) -> bool {
+        self.old_copies.contains(&acceptor)
     }
 
     /// A learner has a slot on its disk.

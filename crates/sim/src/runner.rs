@@ -76,6 +76,7 @@ pub fn run_plan(plan: &Plan, keeps: Keeps) -> Report {
         crate::reads::run(plan.seed);
         crate::fleet::run(plan.seed);
         crate::bulk::run(plan.seed);
+        crate::old_copies::run(plan.seed);
     });
     let mut report = world.into_report();
     if let Err(violation) = outcome {

@@ -13,6 +13,7 @@ use super::pre_vote::Voter;
 use super::recall::TrimmedVoteFetches;
 use super::scrub::{Check, ExpectedContents, FileId};
 use super::standby::Standby;
+use crate::types::{Instant, LearnerId};
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
@@ -32,8 +33,10 @@ const JOURNAL_OVERFLOW_DIVISOR: u64 = 4;
 ///
 /// The caller (the daemon or the simulator) uses it in this order:
 ///
-/// 1. [`Durable::open`] replays the journal.
-/// 2. [`Durable::turn`] handles all waiting requests with one sync, and returns their replies.
+/// 1. [`Durable::open`] replays the journal. An acceptor that serves a cluster then calls
+///    [`Durable::await_learners`].
+/// 2. After [`Durable::tick`], [`Durable::turn`] handles all waiting requests with one sync, and
+///    returns their replies.
 /// 3. The caller passes [`Durable::voter`] to the pre-vote responder, and only then sends the
 ///    replies. It continues with step 2.
 ///
@@ -78,6 +81,19 @@ impl<S: Storage> Durable<S> {
             },
             recovery,
         ))
+    }
+
+    /// Makes the acceptor ignore elections and reads until all learners have reported what they
+    /// have stored, because the directory may be an old copy. The wait ends at the latest
+    /// [`LEARNER_WAIT_MAX`](super::acceptor::LEARNER_WAIT_MAX) after the first [`Durable::tick`].
+    pub fn await_learners(&mut self) {
+        self.acceptor.await_learners();
+    }
+
+    /// Passes the time to an acceptor that waits for the learners. Returns the learners that have
+    /// not reported if the wait has just timed out, and otherwise none.
+    pub fn tick(&mut self, now: Instant) -> BTreeSet<LearnerId> {
+        self.acceptor.tick(now)
     }
 
     /// Handles all `requests` together: writes their records, syncs once, and returns all replies

@@ -195,7 +195,8 @@ pub enum ToAcceptor {
         from_slot: Slot,
     },
     /// Reports that a learner has every slot through `slot` on disk. Once a majority of the
-    /// learners has a slot, the acceptor may trim it.
+    /// learners has a slot, the acceptor may trim it. An acceptor that has restarted waits for
+    /// these reports before it takes part in elections and reads.
     Durable {
         /// The learner that reports.
         learner: LearnerId,
@@ -254,8 +255,8 @@ pub struct JournalPressure {
 pub enum Refusal {
     /// The acceptor has promised this higher ballot (PMS §2.2, P1a).
     Promised(Ballot),
-    /// The acceptor has trimmed the slots through this one. Their values are chosen, and the
-    /// learners have them.
+    /// The acceptor has trimmed the slots through this one, or may have lost its votes there with
+    /// an old copy of its directory. Their values are chosen, and learners have them.
     Trimmed(Slot),
     /// The slot is too far ahead. This is the highest slot that the acceptor accepts now.
     BeyondWindow(Slot),
@@ -286,6 +287,10 @@ pub enum ToProposer {
         next_slot: Option<Slot>,
         /// The acceptor has trimmed the slots through this one. They are all chosen.
         trimmed_slot: Slot,
+        /// When the acceptor last started, a learner had stored the slots through this one. They
+        /// are all chosen, and the acceptor may lack its votes there, because its directory can be
+        /// an old copy. Older binaries send zero.
+        learned_slot: Slot,
         /// The slots of this page in which an operator's manual proposal (`POST /accept`) has
         /// overwritten a vote for a real leader. Each slot comes with the highest ballot of such a
         /// leader. A new leader needs these ballots to decide whether an earlier proposal to end
@@ -502,7 +507,7 @@ pub enum ToLearner {
         acceptor: AcceptorId,
         /// The nonce of the request.
         nonce: u64,
-        /// The highest slot that the acceptor has voted in or trimmed.
+        /// The highest slot that the acceptor has voted in, or knows to be chosen.
         slot: Slot,
     },
     /// An acceptor's reply to `Identify`.

@@ -77,6 +77,24 @@ bugs! {
     RestoreOldVotes,
     /// An acceptor on an old copy of its directory votes, although others remember later votes.
     VoteOnOldCopy,
+    /// An acceptor that has restarted does not wait for the reports of the learners.
+    PromiseBeforeLearners,
+    /// An acceptor that has restarted waits for a dead learner for ever.
+    AwaitDeadLearner,
+    /// An acceptor that has restarted keeps waiting although all learners have reported.
+    WaitAfterAllReports,
+    /// A promise does not name the slots in which the acceptor may have forgotten votes.
+    HideLearnedSlot,
+    /// An acceptor confirms a read without the slots in which it may have forgotten votes.
+    ReadBelowLearnedSlot,
+    /// An acceptor that has restarted votes for an earlier leader in a slot that a learner has.
+    VoteInLearnedSlot,
+    /// A new leader proposes a no-op or a new command in a chosen slot that has no vote.
+    FillDeliveredSlot,
+    /// A new leader relies on votes that may be outdated, although a learner has the slot.
+    ProposeBesideLearner,
+    /// A leader proposes new commands in slots that a learner has reported as delivered.
+    ProposeInReportedSlot,
 
     /// A damaged batch is removed like a torn write, together with the intact batches after it.
     CutTheMiddle,

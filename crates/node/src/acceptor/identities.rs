@@ -213,5 +213,9 @@ fn replay_journal_in(shared: &Shared, directory: &Directory) -> anyhow::Result<R
     };
     let segments = disk::retry_while_disk_full(|| directory.segments(config.journal.segment_bytes));
     let segments = segments.context("open the acceptor's journal")?;
-    Ok(Durable::open(settings, segments.observed_by(shared.metrics.sync_observer())))
+    let mut opened = Durable::open(settings, segments.observed_by(shared.metrics.sync_observer()));
+    if let Ok((durable, _)) = &mut opened {
+        durable.await_learners();
+    }
+    Ok(opened)
 }

@@ -78,6 +78,7 @@ impl Worker {
                 self.unpublished_request_permits.clear();
                 continue;
             }
+            self.limit_wait_for_learners(&mut durable);
             for (_, request) in &turn {
                 self.shared.ring.observe_request(&request.message);
             }
@@ -115,6 +116,19 @@ impl Worker {
             self.shared.send_now(epoch, out);
         }
         Ok(())
+    }
+
+    /// Ends the acceptor's wait for the reports of the learners, if its time is up. That time runs
+    /// only once all nodes of this process have started: the learner among them is not dead, but
+    /// can need long to load its data.
+    fn limit_wait_for_learners(&self, durable: &mut Durable<Segments>) {
+        if !durable.acceptor().awaits_learners() || !self.shared.neighbours.have_all_started() {
+            return;
+        }
+        for learner in durable.tick(self.shared.clock.now()) {
+            let learner = self.shared.name_of(learner.node());
+            info!(%learner, "no report from this learner since the start; continuing without it");
+        }
     }
 
     /// Records and logs that the acceptor's membership status has changed to `standing`.

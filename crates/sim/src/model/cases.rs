@@ -13,7 +13,8 @@ use crate::kv::{
 use crate::rollout::first_seeds_hold;
 use crate::straggler::leaders;
 use crate::{
-    bulk, distance, events, fleet, learner_choice, mounts, removals, slow, takeover, transit,
+    bulk, distance, events, fleet, learner_choice, mounts, old_copies, removals, slow, takeover,
+    transit,
 };
 
 /// A case, and the bug that it shows.
@@ -149,6 +150,39 @@ pub const CASES: &[Case] = &[
         play: directed::void_votes_do_not_come_back_from_the_journal,
     },
     Case { bug: Bug::VoteOnOldCopy, play: directed::an_old_copy_of_a_directory_does_not_vote },
+    Case {
+        bug: Bug::PromiseBeforeLearners,
+        play: old_copies::a_learner_that_starts_later_saves_its_writes,
+    },
+    Case {
+        bug: Bug::AwaitDeadLearner,
+        play: old_copies::an_outdated_vote_does_not_replace_a_stored_write,
+    },
+    Case {
+        bug: Bug::WaitAfterAllReports,
+        play: old_copies::a_failover_takes_one_round_of_promises,
+    },
+    Case {
+        bug: Bug::HideLearnedSlot,
+        play: old_copies::a_learner_that_reaches_no_proposer_saves_its_writes,
+    },
+    Case {
+        bug: Bug::ReadBelowLearnedSlot,
+        play: old_copies::a_learner_that_starts_later_saves_its_writes,
+    },
+    Case { bug: Bug::VoteInLearnedSlot, play: old_copies::a_replaced_leader_overwrites_nothing },
+    Case {
+        bug: Bug::FillDeliveredSlot,
+        play: old_copies::a_stored_slot_without_votes_gets_no_other_value,
+    },
+    Case {
+        bug: Bug::ProposeBesideLearner,
+        play: old_copies::a_learner_that_reaches_no_other_learner_saves_its_writes,
+    },
+    Case {
+        bug: Bug::ProposeInReportedSlot,
+        play: old_copies::a_leader_continues_after_the_reported_slots,
+    },
     Case {
         bug: Bug::ReleaseWithFirstPart,
         play: directed::a_commit_in_parts_releases_nothing_too_early,

@@ -483,6 +483,7 @@ impl Candidate {
             accepted,
             next_slot: None,
             trimmed_slot: Slot::new(trimmed),
+            learned_slot: Slot::ZERO,
             led: Vec::new(),
         };
         self.receive(ground::acceptor(place).node(), promise);

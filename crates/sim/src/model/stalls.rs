@@ -281,6 +281,7 @@ impl Machine {
                     accepted: Vec::new(),
                     next_slot: None,
                     trimmed_slot: self.trimmed_slot,
+                    learned_slot: Slot::ZERO,
                     led: Vec::new(),
                 };
                 answers.push(Outbound::Proposer(ballot.proposer, promise));

@@ -52,17 +52,24 @@ impl Reply {
                 Role::Acceptor | Role::Client => None,
             },
             Self::AskEpoch => epoch_request(role, to),
-            Self::Promise { ballot, from_slot, accepted, next_slot, trimmed_slot, led } => {
-                proposer(ToProposer::Promise {
-                    acceptor,
-                    ballot,
-                    from_slot,
-                    accepted,
-                    next_slot,
-                    trimmed_slot,
-                    led,
-                })
-            }
+            Self::Promise {
+                ballot,
+                from_slot,
+                accepted,
+                next_slot,
+                trimmed_slot,
+                learned_slot,
+                led,
+            } => proposer(ToProposer::Promise {
+                acceptor,
+                ballot,
+                from_slot,
+                accepted,
+                next_slot,
+                trimmed_slot,
+                learned_slot,
+                led,
+            }),
             Self::Vote { vote, .. } => proposer(ToProposer::Vote(vote)),
             Self::Nack { ballot, slot, refusal } => {
                 proposer(ToProposer::Nack { acceptor, ballot, slot, refusal })

@@ -13,9 +13,9 @@ use crate::types::{EpochId, Slot};
 /// request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct IdleAcceptor {
-    /// The epoch in which the acceptor votes, if any.
+    /// The epoch in which the acceptor votes, if any. `None` while it waits for the learners.
     voting_epoch: Option<EpochId>,
-    /// The highest slot that the acceptor has voted in or trimmed.
+    /// The highest slot that the acceptor has voted in, or knows to be chosen.
     highest_vote: Slot,
 }
 
@@ -26,10 +26,10 @@ impl IdleAcceptor {
     #[must_use]
     pub fn of(acceptor: &Acceptor) -> Self {
         let voting_epoch = match acceptor.standing() {
-            Standing::Member(epoch) => Some(epoch),
+            Standing::Member(epoch) => Some(epoch).filter(|_| !acceptor.awaits_learners()),
             Standing::Unformed | Standing::Stranger(_) | Standing::Outdated(_) => None,
         };
-        Self { voting_epoch, highest_vote: acceptor.highest_vote() }
+        Self { voting_epoch, highest_vote: acceptor.slot_for_reads() }
     }
 
     /// Returns the reply to `request` from the copied state. The reply belongs to the epoch of the

@@ -8,13 +8,15 @@
 //!
 //! `member` decides in which epoch the acceptor votes, and `epoch_reply` turns a reply into
 //! messages. `idle` serves reads while no other request waits. `repair` deals with a damaged
-//! journal, and `exclusion` with a directory that another one has replaced.
+//! journal, `exclusion` with a directory that another one has replaced, and `restart` with a
+//! directory that may be an old copy.
 
 mod epoch_reply;
 mod exclusion;
 mod idle;
 mod member;
 mod repair;
+mod restart;
 #[cfg(test)]
 mod tests;
 
@@ -22,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::planted::{Bug, planted};
 use crate::types::{
-    AcceptorId, Ballot, Batch, Epoch, EpochId, FormatVersion, LearnerId, Membership, NodeId,
-    Relation, Slot, StorageId,
+    AcceptorId, Ballot, Batch, Epoch, EpochId, FormatVersion, Instant, LearnerId, Membership,
+    NodeId, Relation, Slot, StorageId,
 };
 
 use super::journal::Pending;
@@ -34,6 +36,8 @@ use crate::paxos::codec::record::{Record, Summary};
 pub use self::epoch_reply::EpochReply;
 pub use self::idle::IdleAcceptor;
 pub use self::member::Standing;
+pub use self::restart::LEARNER_WAIT_MAX;
+use self::restart::Restart;
 
 /// Settings of an acceptor.
 #[derive(Debug, Clone)]
@@ -85,6 +89,8 @@ pub enum Reply {
         next_slot: Option<Slot>,
         /// Every slot through this one is chosen and trimmed.
         trimmed_slot: Slot,
+        /// Every slot through this one is chosen, and the acceptor may have forgotten its vote.
+        learned_slot: Slot,
         /// For each slot in which a manual proposal (`POST /accept`) has overwritten a vote for a
         /// leader, the ballot of that leader.
         led: Vec<(Slot, Ballot)>,
@@ -109,7 +115,7 @@ pub enum Reply {
     HighestVote {
         /// The nonce of the request, which matches this reply with it.
         nonce: u64,
-        /// The highest slot that the acceptor has voted in or trimmed.
+        /// The highest slot that the acceptor has voted in, or knows to be chosen.
         slot: Slot,
     },
     /// The reply to `Fetch`.
@@ -133,8 +139,8 @@ pub enum Reply {
     Begun(Epoch),
     /// The sender is in a later epoch. The acceptor ignored the request, and asks for that epoch.
     AskEpoch,
-    /// The sender belongs to another cluster, or the acceptor does not vote. The request was
-    /// ignored.
+    /// The request was ignored: the sender belongs to another cluster, the acceptor does not vote,
+    /// or it has restarted and waits for the reports of the learners.
     OtherEpoch,
 }
 
@@ -185,6 +191,9 @@ pub struct Acceptor {
     has_lost_votes: bool,
     /// The storage id of the standby identity, if the directory has one.
     standby_storage: Option<StorageId>,
+    /// What the learners have reported since the start. `None` unless the host has called
+    /// `await_learners`.
+    restart: Option<Restart>,
 }
 
 /// With this many segments or more, the acceptor trims whenever it can, even a single slot.
@@ -210,7 +219,40 @@ impl Acceptor {
             is_journal_long: false,
             has_lost_votes: false,
             standby_storage: None,
+            restart: None,
         }
+    }
+
+    /// Begins to collect the learners' reports. Call this after the journal has been replayed.
+    pub(super) fn await_learners(&mut self) {
+        self.restart = Some(Restart::new(self.promised.is_some()));
+    }
+
+    /// Ends the wait for the learners if its time is up, and then returns the silent ones.
+    pub(super) fn tick(&mut self, now: Instant) -> BTreeSet<LearnerId> {
+        let (Some(restart), Some(membership)) = (&mut self.restart, &self.membership) else {
+            return BTreeSet::new();
+        };
+        restart.tick(now, &membership.epoch().learners)
+    }
+
+    /// Returns whether the acceptor has restarted, and still waits for the learners' reports.
+    #[must_use]
+    pub fn awaits_learners(&self) -> bool {
+        self.restart.as_ref().is_some_and(Restart::is_waiting)
+    }
+
+    /// Returns the slot through which learners had stored the log when the acceptor started.
+    fn learned_slot(&self) -> Slot {
+        self.restart.as_ref().map_or(Slot::ZERO, Restart::learned_slot)
+    }
+
+    /// Returns the slot for which a linearizable read must wait.
+    fn slot_for_reads(&self) -> Slot {
+        if planted(Bug::ReadBelowLearnedSlot) {
+            return self.highest_vote();
+        }
+        self.highest_vote().max(self.learned_slot())
     }
 
     /// Changes the maximum size of one page of votes in a reply, and how many slots ahead the
@@ -357,12 +399,21 @@ impl Acceptor {
             ToAcceptor::Remembered { ballot, slot } => {
                 Pending::in_order(self.on_reminder_of_replies(request.from, *ballot, *slot))
             }
+            // These two replies claim that there are no further votes, which an old copy of the
+            // directory cannot know. The senders repeat their requests. An operator's manual
+            // request is not repeated, so it is served.
+            ToAcceptor::Prepare { ballot, .. } if self.awaits_learners() && !ballot.is_manual() => {
+                Pending::in_order(Reply::OtherEpoch)
+            }
+            ToAcceptor::HighestVote { .. } if self.awaits_learners() => {
+                Pending::in_order(Reply::OtherEpoch)
+            }
             ToAcceptor::Prepare { ballot, from_slot } => self.on_prepare(*ballot, *from_slot),
             ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch } => {
                 self.on_accept(*ballot, *slot, *first_unchosen, *learner, batch)
             }
             ToAcceptor::HighestVote { nonce } => {
-                Pending::in_order(Reply::HighestVote { nonce: *nonce, slot: self.highest_vote() })
+                Pending::in_order(Reply::HighestVote { nonce: *nonce, slot: self.slot_for_reads() })
             }
             ToAcceptor::Fetch { from_slot } => {
                 let (votes, next_slot) = self.page_of_votes(*from_slot);
@@ -374,6 +425,9 @@ impl Acceptor {
                 })
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
+                if let (Some(restart), Some(membership)) = (&mut self.restart, &self.membership) {
+                    restart.on_report(*learner, *slot, &membership.epoch().learners);
+                }
                 if *format > self.format {
                     // The learner reports a newer format version, which must be written to the
                     // journal. Each request can write only one record, so trimming waits for the
@@ -464,8 +518,7 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Returns the highest slot that the acceptor has voted in or trimmed. A linearizable read
-    /// waits for the highest such slot of a quorum.
+    /// Returns the highest slot that the acceptor has voted in or trimmed.
     #[must_use]
     pub fn highest_vote(&self) -> Slot {
         let voted = if planted(Bug::MarkBelowNewestVote) {
@@ -486,15 +539,28 @@ impl Acceptor {
             return nack(ballot, None, Refusal::Promised(promised));
         }
         self.raise_promise(ballot);
+        if let Some(restart) = &mut self.restart {
+            restart.on_promise(ballot);
+        }
         let (accepted, next_slot) = self.page_of_votes(from_slot);
         let led = accepted
             .iter()
             .filter_map(|vote| Some((vote.slot, *self.replaced_leader_ballots.get(&vote.slot)?)))
             .collect();
         let trimmed_slot = self.trimmed_through;
+        let learned_slot =
+            if planted(Bug::HideLearnedSlot) { Slot::ZERO } else { self.learned_slot() };
         Pending::after(
             Record::Promise { ballot },
-            Reply::Promise { ballot, from_slot, accepted, next_slot, trimmed_slot, led },
+            Reply::Promise {
+                ballot,
+                from_slot,
+                accepted,
+                next_slot,
+                trimmed_slot,
+                learned_slot,
+                led,
+            },
         )
     }
 
@@ -545,6 +611,14 @@ impl Acceptor {
         // The slot is chosen and its vote is forgotten, so it must not get another value.
         if slot <= self.trimmed_through {
             return Some(Refusal::Trimmed(self.trimmed_through));
+        }
+        // The slot is chosen, and the vote for it may have been lost with an old copy of the
+        // directory.
+        if let Some(restart) = &self.restart
+            && !ballot.is_manual()
+            && restart.may_be_unaware(ballot, slot)
+        {
+            return Some(Refusal::Trimmed(restart.learned_slot()));
         }
         // Limit the gap in the log that one request can create. The limit starts from the leader's
         // `first_unchosen`, so that an acceptor that has been offline can vote at once. For a

@@ -207,6 +207,7 @@ impl Reader {
                     accepted: self.take_accepted_list(body.accepted)?,
                     next_slot: body.next_slot.map(Slot::new),
                     trimmed_slot: Slot::new(body.trimmed_slot),
+                    learned_slot: Slot::new(body.learned_slot),
                     led: convert_all(body.led)?,
                 }
             }

@@ -160,6 +160,7 @@ impl Writer<'_> {
                 accepted,
                 next_slot,
                 trimmed_slot,
+                learned_slot,
                 led,
             } => {
                 let body = body::Promise {
@@ -169,6 +170,7 @@ impl Writer<'_> {
                     accepted: body::accepted_list(accepted),
                     next_slot: next_slot.map(Slot::get),
                     trimmed_slot: trimmed_slot.get(),
+                    learned_slot: learned_slot.get(),
                     led: led.iter().map(Into::into).collect(),
                 };
                 let batches = accepted.iter().map(|proposal| proposal.batch.bytes());

@@ -408,6 +408,12 @@ impl Member {
             out.extend(
                 self.acceptor_high_water_marks.reminder_for(identity.acceptor).map(Effect::Send),
             );
+            // An acceptor that has restarted waits for this report, and has ignored an earlier one
+            // if it was still in an older epoch.
+            let context = &common.context;
+            let report =
+                reports::durable_report(context, self.state_machine(), self.safe_slot(context));
+            out.push(Effect::Send(Outbound::Acceptor(identity.acceptor, report)));
         }
         // Follow the acceptor's epoch only if it is marked active. Otherwise the cluster is still
         // being formed, and that epoch may never begin.

@@ -103,13 +103,23 @@ impl Phase {
 
             (
                 Self::Preparing(preparing),
-                Promise { acceptor, ballot, from_slot, accepted, next_slot, trimmed_slot, led },
+                Promise {
+                    acceptor,
+                    ballot,
+                    from_slot,
+                    accepted,
+                    next_slot,
+                    trimmed_slot,
+                    learned_slot,
+                    led,
+                },
             ) => {
                 let page = PromisePage {
                     from_slot,
                     accepted,
                     next_slot,
                     trimmed_slot,
+                    learned_slot,
                     replaced_leader_ballots: led,
                 };
                 preparing.on_promise(shared, now, acceptor, ballot, page, out)
@@ -234,7 +244,8 @@ impl Phase {
                     shared.config.settings.timeout,
                 );
             }
-            ToProposer::Delivered { slot, format, quota, file, .. } => {
+            ToProposer::Delivered { learner, slot, format, quota, file } => {
+                shared.learner_reports.on_delivered(now, learner, slot);
                 shared.log.on_delivered(slot, format, quota, file);
             }
             ToProposer::Stored { .. }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::Transition;
 use super::leading::WonElection;
-use super::promises::{PromisePage, Promises, RecoveredSlots};
+use super::promises::{KnownSlots, PromisePage, Promises, RecoveredSlots};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToPreVoteResponder};
 use crate::paxos::proposer::shared::{Admission, Shared};
@@ -260,8 +260,9 @@ impl Preparing {
         }
         let first = self.from_slot.max(self.promises.first_untrimmed_slot());
         shared.log.on_chosen_through(first.previous());
+        let known = self.known_slots(shared, now);
         let RecoveredSlots { to_propose, chosen, next_slot, is_epoch_sealed, next_epoch } =
-            self.promises.recover_slots(first, shared.cluster.quorum());
+            self.promises.recover_slots(first, known, shared.cluster.quorum());
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
         shared.stuck_learners.send_recovered_slots(now, chosen, out);
         let duration =
@@ -278,6 +279,24 @@ impl Preparing {
             },
             next_epoch,
         )
+    }
+
+    /// Records and returns what the promises say about the slots that learners have stored.
+    ///
+    /// The leader leaves these slots to the learners. It falls back on the votes only if a learner
+    /// has asked for a slot in vain, and the learners that have the slot are silent. Otherwise the
+    /// death of one learner could stop all others.
+    fn known_slots(&self, shared: &mut Shared, now: Instant) -> KnownSlots {
+        let learned = self.promises.learned_through();
+        shared.log.on_chosen_through(learned);
+        let left_to_learners_through = if !shared.log.has_unresolved_slot() {
+            learned
+        } else if planted(Bug::ProposeBesideLearner) {
+            Slot::ZERO
+        } else {
+            shared.learner_reports.available_through(now, learned)
+        };
+        KnownSlots { chosen_through: shared.log.chosen_through(), left_to_learners_through }
     }
 
     /// Returns the first slot of the page that `acceptor` must send next, or `None` if nothing more

@@ -4,6 +4,9 @@
 //! contains an acceptor that voted for such a value. So the new leader proposes, in each slot, the
 //! value with the highest ballot that its quorum reports (Paxos Made Simple §2.2, P2c). This module
 //! merges those reports and applies the rule. It sends nothing and has no timers.
+//!
+//! The rule fails if an acceptor has forgotten a vote, because its directory is an old copy. So
+//! the leader also heeds what the learners have: see [`KnownSlots`].
 
 use std::collections::BTreeMap;
 
@@ -23,6 +26,8 @@ pub(super) struct PromisePage {
     pub(super) next_slot: Option<Slot>,
     /// The acceptor has discarded its votes through this slot, because those slots are chosen.
     pub(super) trimmed_slot: Slot,
+    /// The slots through this one are chosen, and the acceptor may have forgotten its votes there.
+    pub(super) learned_slot: Slot,
     /// The slots in which an operator's manual proposal has overwritten the acceptor's vote for a
     /// real leader. Each slot comes with the ballot of that leader.
     pub(super) replaced_leader_ballots: Vec<(Slot, Ballot)>,
@@ -40,6 +45,20 @@ pub(super) struct Promises {
     /// The highest slot through which any acceptor has discarded (trimmed) its votes. Every slot
     /// through it is chosen.
     trimmed_through: Slot,
+    /// The highest slot through which any acceptor may have forgotten votes. Every slot through it
+    /// is chosen.
+    learned_through: Slot,
+}
+
+/// What a new leader knows about the slots of earlier leaders, apart from the votes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct KnownSlots {
+    /// Every slot through this one is chosen. If such a slot has no vote, an acceptor has
+    /// forgotten it, and a no-op would replace the chosen value.
+    pub(super) chosen_through: Slot,
+    /// The leader proposes nothing through this slot. The votes may be outdated there, and the
+    /// learners can fetch the chosen values from each other.
+    pub(super) left_to_learners_through: Slot,
 }
 
 /// What a new leader concludes from the promises about the slots of earlier leaders.
@@ -64,6 +83,7 @@ impl Promises {
         if !planted(Bug::ProposeBelowTrimmed) {
             self.trimmed_through = self.trimmed_through.max(page.trimmed_slot);
         }
+        self.learned_through = self.learned_through.max(page.learned_slot);
         let ballots = page.accepted.iter().map(|accepted| (accepted.slot, accepted.ballot));
         for (slot, ballot) in
             ballots.filter(|(_, ballot)| !ballot.is_manual()).chain(page.replaced_leader_ballots)
@@ -103,18 +123,36 @@ impl Promises {
         self.trimmed_through.next()
     }
 
+    /// Returns the slot through which a promising acceptor may have forgotten its votes for chosen
+    /// values.
+    pub(super) const fn learned_through(&self) -> Slot {
+        self.learned_through
+    }
+
     /// Determines the value of each slot from `first` on: the accepted value with the highest
     /// ballot, or a no-op if there is none. A slot that a full quorum has accepted at that ballot
     /// is chosen already, and needs no new proposal.
     ///
     /// A seal (the command that ends the epoch) is proposed again if it may be chosen, and nothing
     /// is proposed above it. A seal that cannot have been chosen is replaced by a no-op.
-    pub(super) fn recover_slots(mut self, first: Slot, quorum: &Quorum) -> RecoveredSlots {
-        let seal = self.standing_seal(first);
+    ///
+    /// A slot that is `known` to be chosen never gets a no-op or a new command.
+    pub(super) fn recover_slots(
+        mut self,
+        first: Slot,
+        known: KnownSlots,
+        quorum: &Quorum,
+    ) -> RecoveredSlots {
+        let KnownSlots { chosen_through, left_to_learners_through } = known;
+        let first_open =
+            if planted(Bug::FillDeliveredSlot) { first } else { first.max(chosen_through.next()) };
+        let seal = self.standing_seal(first.max(left_to_learners_through.next()));
         let last_voted =
             self.highest_accepted.keys().next_back().filter(|_| !planted(Bug::StartInOpenSlots));
-        let last = seal.as_ref().map(|(slot, _)| slot).or(last_voted);
-        let next_slot = last.map_or(first, |&last| first.max(last.next()));
+        let next_slot = match &seal {
+            Some((slot, _)) => first.max(slot.next()),
+            None => last_voted.map_or(first_open, |last| first_open.max(last.next())),
+        };
         let mut to_propose = BTreeMap::new();
         let mut chosen = Vec::new();
         let mut next_epoch = None;
@@ -126,17 +164,24 @@ impl Promises {
                     next_epoch = seal.as_ref().filter(|_| is_seal).map(|(_, epoch)| epoch.clone());
                     chosen.push(accepted);
                 }
+                Some(_) if slot <= left_to_learners_through => {}
+                // A proposal without voters is this leader's own.
+                Some((_, voters)) if slot < first_open && voters.answers() == 0 => {}
                 Some((accepted, _))
                     if (is_seal || accepted.batch.sealed().is_none())
                         && !planted(Bug::NoopOverAccepted) =>
                 {
                     to_propose.insert(slot, accepted.batch);
                 }
+                Some(_) | None if slot < first_open => {}
                 Some(_) | None => {
                     to_propose.insert(slot, Batch::noop());
                 }
             }
-            slot = slot.next();
+            // Pass over the chosen slots without a vote in one step, because there can be millions.
+            let next_voted = self.highest_accepted.range(slot.next()..).next();
+            slot =
+                next_voted.map_or(first_open, |(&voted, _)| voted.min(first_open)).max(slot.next());
         }
         RecoveredSlots {
             to_propose,

@@ -12,6 +12,7 @@ mod distance;
 mod file;
 mod handover_policy;
 mod leadership;
+mod learners;
 mod log;
 mod probes;
 mod queue;
@@ -37,6 +38,7 @@ use self::distance::AcceptorDistances;
 use self::file::ConfigFile;
 use self::handover_policy::HandoverPolicy;
 use self::leadership::Leadership;
+use self::learners::LearnerReports;
 use self::log::LogState;
 pub(crate) use self::probes::LoadDelay;
 use self::probes::Probes;
@@ -92,9 +94,11 @@ pub(crate) struct Shared {
     /// The other nodes, the links to them, and the current epoch.
     pub(crate) cluster: Cluster,
     // The model checker compares proposers by their `Debug` output, from which it cuts everything
-    // between `high_water` and `voters`. Keep the names and the order of these two fields.
+    // from `high_water` up to `voters`. Keep the names and the order of these three fields.
     /// The highest ballot and slot that each acceptor has replied with in this epoch.
     pub(crate) high_water: HighWaterMarks,
+    /// Which slots each learner has, and when it last said so.
+    pub(crate) learner_reports: LearnerReports,
     /// Which acceptors reply, and which of them cannot vote.
     pub(crate) voters: Voters,
     /// Measures the round trips to the acceptors.
@@ -145,6 +149,7 @@ impl Shared {
             random: Random::new(seed),
             cluster: Cluster::default(),
             high_water: HighWaterMarks::default(),
+            learner_reports: LearnerReports::default(),
             voters: Voters::default(),
             probes: Probes::default(),
             distance: AcceptorDistances::default(),
@@ -187,6 +192,7 @@ impl Shared {
         out: &mut Vec<Effect>,
     ) {
         self.probes.on_new_acceptor(now);
+        self.learner_reports.on_epoch(now);
         out.push(Effect::Event(Event::EpochKnown { epoch: membership.id() }));
         out.push(Effect::Epoch(membership.epoch().clone()));
         self.log.on_chosen_through(membership.epoch().seal());

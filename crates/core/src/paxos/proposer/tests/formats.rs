@@ -118,7 +118,7 @@ fn a_tick_gets_a_slot_of_its_own_and_no_reply() {
     let format = Some(FormatVersion::KEYS);
     lab.receive(ToProposer::Delivered {
         learner: learner(7),
-        slot: slot(1),
+        slot: Slot::ZERO,
         format,
         quota: None,
         file: None,

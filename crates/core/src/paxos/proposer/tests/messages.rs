@@ -69,6 +69,7 @@ pub(super) fn promise_page(
         accepted,
         next_slot: next.map(slot),
         trimmed_slot: Slot::ZERO,
+        learned_slot: Slot::ZERO,
         led: Vec::new(),
     }
 }
@@ -82,6 +83,7 @@ pub(super) fn trimmed_promise(id: u64, ballot: Ballot, trimmed: u64) -> ToPropos
         accepted: vec![],
         next_slot: None,
         trimmed_slot: slot(trimmed),
+        learned_slot: Slot::ZERO,
         led: Vec::new(),
     }
 }

@@ -257,6 +257,9 @@ pub(super) struct Promise {
     /// leader, the ballot of that leader.
     #[prost(message, repeated, tag = "7")]
     pub(super) led: Vec<LeaderBallotInSlot>,
+    /// A learner had stored the slots through this one when the acceptor last started.
+    #[prost(uint64, tag = "8")]
+    pub(super) learned_slot: u64,
 }
 
 /// The highest ballot of a leader that an acceptor accepted in a slot.

@@ -568,8 +568,8 @@ fn to_pre_vote_responder() -> impl Strategy<Value = ToPreVoteResponder> {
 
 fn promise() -> impl Strategy<Value = ToProposer> {
     let accepted = (vec(accepted(), 0..4), vec((slot(), ballot()), 0..4));
-    (acceptor(), ballot(), slot(), accepted, option::of(slot()), slot()).prop_map(
-        |(acceptor, ballot, from_slot, (accepted, led), next_slot, trimmed_slot)| {
+    (acceptor(), ballot(), slot(), accepted, option::of(slot()), slot(), slot()).prop_map(
+        |(acceptor, ballot, from_slot, (accepted, led), next_slot, trimmed_slot, learned_slot)| {
             ToProposer::Promise {
                 acceptor,
                 ballot,
@@ -577,6 +577,7 @@ fn promise() -> impl Strategy<Value = ToProposer> {
                 accepted,
                 next_slot,
                 trimmed_slot,
+                learned_slot,
                 led,
             }
         },

@@ -108,13 +108,14 @@ fn to_pre_vote_responder() -> Named<ToPreVoteResponder> {
 }
 
 fn acceptor_to_proposer() -> Named<ToProposer> {
-    let promise = ToProposer::Promise {
+    let promise = |learned_slot| ToProposer::Promise {
         acceptor: acceptor(),
         ballot: ballot(),
         from_slot: SLOT,
         accepted: two_accepted(),
         next_slot: Some(SECOND_SLOT),
         trimmed_slot: THIRD_SLOT,
+        learned_slot,
         led: vec![(Slot::new(104), other_ballot())],
     };
     let nack =
@@ -132,7 +133,8 @@ fn acceptor_to_proposer() -> Named<ToProposer> {
     };
     vec![
         ("identity", ToProposer::Identity(identity())),
-        ("promise", promise),
+        ("promise", promise(Slot::ZERO)),
+        ("promise-learned", promise(SLOT)),
         ("vote", ToProposer::Vote(vote())),
         ("nack-promised", nack(None, Refusal::Promised(other_ballot()))),
         ("nack-trimmed", nack(Some(SLOT), Refusal::Trimmed(SECOND_SLOT))),

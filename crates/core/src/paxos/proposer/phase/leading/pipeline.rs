@@ -330,14 +330,15 @@ impl Pipeline {
     /// and be gone when another learner needs it.
     pub(super) fn on_delivered(&mut self, slot: Slot) {
         self.delivered_through = self.delivered_through.max(slot);
+        self.skip_unused_slots_through(slot);
         let later = self.undelivered_commands.split_off(&slot.next());
         for id in std::mem::replace(&mut self.undelivered_commands, later).into_values().flatten() {
             self.pending_command_ids.remove(&id);
         }
     }
 
-    /// Drops the slots through `slot`, which an acceptor has trimmed. They are chosen, and a
-    /// majority of the learners has them on disk.
+    /// Drops the slots through `slot`, in which an acceptor no longer votes. They are chosen, and
+    /// learners have them on disk.
     pub(super) fn discard_through(&mut self, slot: Slot) {
         let later = self.in_flight.split_off(&slot.next());
         for proposal in std::mem::replace(&mut self.in_flight, later).into_values() {
@@ -347,6 +348,20 @@ impl Pipeline {
             }
         }
         self.reserved_batches = self.reserved_batches.split_off(&slot.next());
+        self.skip_unused_slots_through(slot);
+    }
+
+    /// Makes new commands begin after the chosen `slot`. If this leader has not used that slot,
+    /// another leader has. The acceptors would normally refuse this leader's ballot then, but one
+    /// with an old copy of its directory has forgotten the other leader.
+    fn skip_unused_slots_through(&mut self, slot: Slot) {
+        if slot < self.next_slot || self.is_epoch_sealed || planted(Bug::ProposeInReportedSlot) {
+            return;
+        }
+        if self.first_own_slot == self.next_slot {
+            self.first_own_slot = slot.next();
+        }
+        self.next_slot = slot.next();
     }
 
     /// Sends `acceptor` every proposal in flight that it has not voted for.
