@@ -10,6 +10,7 @@ use testkit::config::write_config;
 use testkit::load::Load;
 
 use crate::Cluster;
+use crate::disks::copy_directory;
 use crate::disks::{done, run};
 use crate::support::directories::copy_directory;
 use crate::support::raw;

@@ -6,6 +6,7 @@ mod failing;
 mod full;
 mod loop_disk;
 mod lost_directories;
+mod old_copies;
 mod pieces;
 mod table;
 
@@ -124,6 +125,18 @@ fn overwrite(path: &Path, offset: usize, bytes: &[u8]) {
     let file = File::options().write(true).open(path).unwrap();
     file.write_all_at(bytes, offset.try_into().unwrap()).unwrap();
     file.sync_all().unwrap();
+}
+
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_directory(&entry.path(), &to);
+        } else {
+            fs::copy(entry.path(), to).unwrap();
+        }
+    }
 }
 
 /// Kills the process of `node`, lets `meanwhile` act, and starts it again.

@@ -109,8 +109,8 @@ export const FINDINGS = {
     ],
     learner_diverged: (nodes) => [
         `${all(nodes)} parou de atender: os valores diferem dos de outro learner.`,
-        "Compare `state_hash` e `keys_hash` em /view-logs dos learners, apague o diretório do que " +
-            "está errado e inicie-o de novo.",
+        "Compare `state_hash` e `keys_hash` em /view-logs dos learners, mova o diretório do que " +
+            "está errado para outro lugar e inicie-o de novo. Guarde esse diretório.",
     ],
     no_spare_acceptor: (nodes) => [
         "Se mais um acceptor falhar, nada poderá ser gravado: " +
@@ -252,7 +252,8 @@ export const FINDINGS = {
     ],
     learner_outvoted: (nodes) => [
         `${all(nodes)} tinha um estado diferente do da maioria dos learners, e adotou o deles.`,
-        "Teste a memória da máquina. `paxosd why` diz onde está o estado antigo.",
+        "Se uma cópia antiga do diretório de um acceptor foi recolocada, o estado antigo tem " +
+            "gravações confirmadas. Senão, teste a memória. `paxosd why` diz onde ele está.",
     ],
     one_copy: (nodes) => [
         `Só o learner ${all(nodes)} conta. As gravações antigas se perdem com o disco dele.`,

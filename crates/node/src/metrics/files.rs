@@ -12,11 +12,14 @@ use prometheus_client::registry::Registry;
 type ReportGauge = (&'static str, &'static str, fn(&FileReport) -> u64);
 
 /// The gauges that are computed from a node's report on its files.
-const REPORT_GAUGES: [ReportGauge; 5] = [
+const REPORT_GAUGES: [ReportGauge; 6] = [
     ("files_damaged", "Damaged files that wait for a repair", |report| {
         report.damaged_count.max((!report.is_sound()).into())
     }),
     ("values_missing", "Values that this learner has lost", |report| report.missing_count),
+    ("outvoted_states", "Former states that this learner keeps, as most learners differed", |it| {
+        it.outvoted.len().try_into().unwrap_or(u64::MAX)
+    }),
     ("disk_full", "Whether the disk is full, apart from its reserve", |it| it.is_full.into()),
     ("disk_failing", "Whether the last probe or scrub of the disk failed", |report| {
         (report.failure.is_some() || report.scrub.error.is_some()).into()

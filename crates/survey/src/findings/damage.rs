@@ -37,12 +37,14 @@ impl ClusterView<'_> {
                 );
             }
             if !files.outvoted.is_empty() {
-                let text = format!(
-                    "{name} had another state than most learners, and has dropped it for theirs."
-                );
+                let text =
+                    format!("{name} had another state than most learners, and has taken theirs.");
                 let advice = format!(
-                    "Test the memory of its machine. If your data is right, delete {} there. If \
-                     not, `paxosd recover DIR` can read the old state in it.",
+                    "Its former state is in {} on its machine. If an old copy of an acceptor's \
+                     directory was put back, that state has confirmed writes which the cluster \
+                     lacks: load it into a separate cluster with `paxosd recover DIR --config \
+                     FILE`, read them there, and repeat them. Otherwise test the memory of the \
+                     machine. Delete the former state only when your data is right.",
                     join_with_conjunction(&files.outvoted, "and")
                 );
                 found.confirmed.push(finding(Kind::LearnerOutvoted, &[node], text, advice));

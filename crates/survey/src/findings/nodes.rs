@@ -77,7 +77,10 @@ impl ClusterView<'_> {
                 format!("{name} has stopped serving: its values differ from another learner's.");
             let advice = "A majority of the learners decides this, so start those that are down. \
                           Without one, compare `state_hash` and `keys_hash` in their /view-logs, \
-                          move the directory of the wrong one away, and start it again.";
+                          move the directory of the wrong one away, and start it again. Keep that \
+                          directory: if an old copy of an acceptor's directory was put back, it \
+                          has confirmed writes, which `paxosd recover DIR` can load into a \
+                          separate cluster.";
             return Some(finding(Kind::LearnerDiverged, &[node], text, advice));
         }
         if node.fails_health_check(PROGRAM_CHECK_NAME) {

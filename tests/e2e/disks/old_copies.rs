@@ -1,0 +1,100 @@
+//! Old copies of directories that are put back while no node remembers the later votes.
+
+use std::fs;
+
+use serde_json::Value;
+use testkit::config::write_config;
+
+use super::{LEARNERS, copy_directory, done, finding, metric};
+use crate::Cluster;
+
+#[test]
+fn an_old_copy_of_an_acceptor_overwrites_no_write_that_its_learner_has() {
+    let (mut cluster, [_, second, third]) = roll_back(&["acceptor2"]);
+
+    cluster.start_node(&second);
+    cluster.start_node(&third);
+    send(&cluster, 3, "x");
+
+    assert_eq!(cluster.agreed_values(&["learner2", "learner3"]), ["a", "b", "x"].map(Value::from));
+}
+
+#[test]
+fn a_learner_that_returns_after_a_rollback_keeps_the_overwritten_write() {
+    let (mut cluster, machines) = roll_back(&["acceptor2", "learner2"]);
+    let [first, second, third] = &machines;
+    cluster.start_node(second);
+    cluster.start_node(third);
+    send(&cluster, 3, "x");
+
+    cluster.start_node(first);
+
+    let advice = finding(&cluster, "learner_outvoted");
+    assert!(advice.contains("learner1/outvoted-1"), "{advice}");
+    assert!(advice.contains("an old copy of an acceptor's directory"), "{advice}");
+    cluster.poll("the metric shows the conflict", || {
+        (metric(&cluster, "learner1", "outvoted_states") == 1).then_some(())
+    });
+    cluster.wait_serving();
+    assert_eq!(cluster.agreed_values(&LEARNERS), ["a", "x"].map(Value::from));
+
+    // Follow the advice. The separate cluster uses the ports of the first one.
+    cluster.kill9_all();
+    let data = cluster.data_dir().to_owned();
+    fs::rename(data.join("learner1/outvoted-1"), data.join("former")).unwrap();
+    for node in LEARNERS.into_iter().chain(["acceptor1", "acceptor2", "acceptor3"]) {
+        cluster.wipe(node);
+    }
+    "separate".clone_into(&mut cluster.config.cluster.name);
+    write_config(&cluster.config, &cluster.config_file());
+    done(&cluster, "recover former --name learner1 --yes");
+    cluster.start_processes(&machines);
+    let read = cluster.client(1).get("/read?from=1&limit=2").unwrap();
+    assert_eq!(read.json["values"], serde_json::json!(["a", "b"]));
+}
+
+/// Confirms `a` on three machines, and `b` on the first two. Then stops all machines, and puts back
+/// copies of the directories of `nodes` from before `b`. Returns the names of the three processes.
+fn roll_back(nodes: &[&str]) -> (Cluster, [String; 3]) {
+    let mut cluster = Cluster::machines_with(|_| {});
+    let machines = LEARNERS.map(|learner| cluster.process_of(learner));
+    let [first, second, third] = &machines;
+    let data = cluster.data_dir().to_owned();
+    cluster.wait_for_format();
+    send(&cluster, 1, "a");
+    wait_stored(&cluster, &LEARNERS, 1);
+    cluster.kill9_all();
+    for node in nodes {
+        copy_directory(&data.join(node), &data.join(format!("copy-of-{node}")));
+    }
+    cluster.start_processes(&machines);
+    cluster.kill9(third);
+    send(&cluster, 1, "b");
+    wait_stored(&cluster, &["learner1", "learner2"], 2);
+    cluster.kill9(first);
+    cluster.kill9(second);
+    for node in nodes {
+        cluster.wipe(node);
+        fs::rename(data.join(format!("copy-of-{node}")), data.join(node)).unwrap();
+    }
+    (cluster, machines)
+}
+
+/// Appends `value` exactly once, through the client node with this `number`.
+fn send(cluster: &Cluster, number: u8, value: &str) {
+    let body = serde_json::json!({ "value": value });
+    cluster.poll("a value is written", || {
+        cluster.client(number).post_keyed(value, &body).ok().filter(|it| it.status == 200)
+    });
+}
+
+/// Waits until the `learners` have the list through `index` on their disks.
+fn wait_stored(cluster: &Cluster, learners: &[&str], index: u64) {
+    for learner in learners {
+        cluster.poll("a learner has stored the values", || {
+            let state = cluster.view_logs(learner)?;
+            let is_stored = state["stored_slot"] == state["delivered_slot"];
+            (state["delivered_index"] == index && is_stored).then_some(())
+        });
+    }
+}
