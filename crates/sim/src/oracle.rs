@@ -540,9 +540,10 @@ impl Oracle {
         self.old_copies.insert(acceptor);
     }
 
-    /// Whether `acceptor` got an old copy of its directory.
-    pub(crate) fn has_old_copy(&self, acceptor: AcceptorId) -> bool {
-        self.old_copies.contains(&acceptor)
+    /// An acceptor has noticed that it has forgotten replies.
+    pub(crate) fn on_forgetful(&mut self, acceptor: AcceptorId) {
+        let has_old_copy = self.old_copies.contains(&acceptor);
+        self.check(has_old_copy, "acceptors remember their answers", || format!("node {acceptor}"));
     }
 
     /// A learner has a slot on its disk.

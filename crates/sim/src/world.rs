@@ -594,10 +594,7 @@ impl World {
                 Output::Early => {
                     self.oracle.accuse("no reply before its sync", format!("node {id}"));
                 }
-                Output::Forgetful if self.oracle.has_old_copy(AcceptorId(id)) => {}
-                Output::Forgetful => {
-                    self.oracle.accuse("acceptors remember their answers", format!("node {id}"));
-                }
+                Output::Forgetful => self.oracle.on_forgetful(AcceptorId(id)),
                 Output::Replied(answer) => self.on_replied(AcceptorId(id), &answer),
                 Output::Unreadable(error) => {
                     self.oracle.accuse("no program misreads a slot", format!("node {id}: {error}"));

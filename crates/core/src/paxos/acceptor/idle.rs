@@ -26,7 +26,7 @@ impl IdleAcceptor {
     #[must_use]
     pub fn of(acceptor: &Acceptor) -> Self {
         let voting_epoch = match acceptor.standing() {
-            Standing::Member(epoch) => Some(epoch).filter(|_| !acceptor.awaits_learners()),
+            Standing::Member(epoch) => (!acceptor.awaits_learners()).then_some(epoch),
             Standing::Unformed | Standing::Stranger(_) | Standing::Outdated(_) => None,
         };
         Self { voting_epoch, highest_vote: acceptor.slot_for_reads() }
