@@ -10,9 +10,7 @@ use testkit::config::write_config;
 use testkit::load::Load;
 
 use crate::Cluster;
-use crate::disks::copy_directory;
-use crate::disks::{done, run};
-use crate::support::directories::copy_directory;
+use crate::disks::{copy_directory, done, run};
 use crate::support::raw;
 
 /// Lets only `acceptors` vote, of which `renewed` have a new directory. Repeats the request until

@@ -12,8 +12,8 @@ use testkit::http::TOKEN;
 use super::events::{append, page};
 use crate::Cluster;
 use crate::backups::backup_files::{done, paxosd};
+use crate::disks::copy_directory;
 use crate::keys::commands::{command, start, start_with};
-use crate::support::directories::copy_directory;
 use crate::support::segment::with_segments_of;
 
 /// The streams of the list, each with the start of its query.

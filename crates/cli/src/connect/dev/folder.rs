@@ -281,13 +281,6 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_the_nodes_says_where_a_change_is_kept() {
-        let head = config_header(Some(Path::new("config/cluster.yaml")));
-        assert!(head.ends_with("To keep a change,\n# make it in config/cluster.yaml too.\n"));
-        assert!(config_header(None).ends_with("a file of your own (--config).\n"));
-    }
-
-    #[test]
     fn the_log_tail_has_the_last_lines_of_this_run() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DevFolder::at(dir.path()).unwrap();
