@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use paxosd_config::{Config, NodeConfig};
@@ -29,6 +30,9 @@ use super::polled::Polled;
 use super::proposer::ProposerHandle;
 use super::reload::FileText;
 use super::slowness::Slowness;
+
+/// A node that takes longer to start may be stuck, for example on a full disk.
+const START_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The nodes of this process, the handles of those that have started, and the resources that they
 /// share.
@@ -64,6 +68,7 @@ pub struct Neighbours {
     pub(super) memory_limit_bytes: Polled<u64>,
     /// The recent stalls and packet loss of this process.
     pub slowness: Slowness,
+    created_at: Instant,
 }
 
 /// The channels of a started node of this process.
@@ -86,6 +91,7 @@ impl Neighbours {
             config_file_text: Polled::new(),
             memory_limit_bytes: Polled::new(),
             slowness: Slowness::default(),
+            created_at: Instant::now(),
             nodes,
             started_nodes: RwLock::default(),
             machine_states: Mutex::default(),
@@ -125,9 +131,10 @@ impl Neighbours {
         machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
-    /// Returns whether every node of this process has loaded its data, and receives messages.
-    pub(super) fn have_all_started(&self) -> bool {
+    /// Returns whether every node of this process has loaded its data, or has had its time for that.
+    pub(super) fn is_start_over(&self) -> bool {
         self.started_nodes.read().len() == self.nodes.len()
+            || self.created_at.elapsed() >= START_WAIT_MAX
     }
 
     /// How many nodes this process runs.

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 use testkit::config::write_config;
 
-use super::{LEARNERS, copy_directory, done, finding, metric};
+use super::{LEARNERS, SmallDisk, copy_directory, done, finding, metric};
 use crate::Cluster;
 
 #[test]
@@ -51,6 +51,22 @@ fn a_learner_that_returns_after_a_rollback_keeps_the_overwritten_write() {
     cluster.start_processes(&machines);
     let read = cluster.client(1).get("/read?from=1&limit=2").unwrap();
     assert_eq!(read.json["values"], serde_json::json!(["a", "b"]));
+}
+
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn an_acceptor_does_not_wait_forever_for_a_learner_that_cannot_start() {
+    let mut cluster = Cluster::machines_with(|_| {});
+    let [first, second, _] = LEARNERS.map(|learner| cluster.process_of(learner));
+    cluster.kill9_all();
+    cluster.wipe("learner1");
+    let disk = SmallDisk::mount(&cluster.data_dir().join("learner1"), 1);
+    disk.fill();
+
+    cluster.start_node(&second);
+    cluster.start_node(&first);
+
+    send(&cluster, 2, "a");
 }
 
 /// Confirms `a` on three machines, and `b` on the first two. Then stops all machines, and puts back

@@ -119,10 +119,10 @@ impl Worker {
     }
 
     /// Ends the acceptor's wait for the reports of the learners, if its time is up. That time runs
-    /// only once all nodes of this process have started: the learner among them is not dead, but
-    /// can need long to load its data.
+    /// only after the start of this process: its own learner is not dead, but can need long to load
+    /// its data.
     fn limit_wait_for_learners(&self, durable: &mut Durable<Segments>) {
-        if !durable.acceptor().awaits_learners() || !self.shared.neighbours.have_all_started() {
+        if !durable.acceptor().awaits_learners() || !self.shared.neighbours.is_start_over() {
             return;
         }
         for learner in durable.tick(self.shared.clock.now()) {
