@@ -44,6 +44,22 @@ fn the_last_backup_of_a_previous_cluster_is_never_replaced_or_deleted() {
 }
 
 #[test]
+fn a_damaged_backup_does_not_count_as_the_last_one_of_its_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("paxosd.backup");
+    let old = start();
+    let good = back_up(&old, &file, &["--keep=2"]);
+    let mut damaged = back_up(&old, &file, &["--keep=2"]);
+    damaged.truncate(damaged.len() - 20);
+    fs::write(&file, &damaged).unwrap();
+    drop(old);
+
+    let newest = back_up(&start(), &file, &["--keep=2"]);
+
+    assert!(contents(dir.path()) == [good, damaged, newest]);
+}
+
+#[test]
 fn the_backup_of_a_rolled_back_cluster_keeps_the_one_with_later_data() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("nightly");

@@ -143,8 +143,8 @@ impl<'a> BackupSeries<'a> {
         Ok(name)
     }
 
-    /// Deletes the oldest backup that is not marked as kept, and of whose cluster another file has
-    /// the same or a later slot. Returns whether it has deleted one.
+    /// Deletes the oldest backup that is not marked as kept, and of whose cluster another intact
+    /// file has the same or a later slot. Returns whether it has deleted one.
     fn delete_oldest(&self) -> bool {
         let earlier = self.earlier_backups();
         let paths = earlier.iter().map(|backup| &*backup.path).chain([self.file]);
@@ -157,6 +157,7 @@ impl<'a> BackupSeries<'a> {
                 *other != path
                     && head.epoch.id().founded == own.epoch.id().founded
                     && head.slot >= own.slot
+                    && Reach::read(other).is_some()
             })
         };
         let oldest = earlier.iter().find(|backup| !backup.is_kept && has_successor(&backup.path));
