@@ -218,7 +218,11 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
     later.sort_by_key(|facts| Reverse((facts.revision, facts.users.version)));
     let mut newest = &saved.users;
     for (position, Facts { users, .. }) in later.into_iter().enumerate() {
-        if users.may_follow(newest) {
+        // An earlier cluster must not bring back a saved user whom a later one has deleted.
+        let is_deleted = |name: &String| {
+            saved.users.users.contains_key(name) && !newest.users.contains_key(name)
+        };
+        if users.may_follow(newest) && !users.users.keys().any(is_deleted) {
             newest = users;
         } else if position == 0 && !newest.may_follow(users) && !newest.has_same_contents(users) {
             // Only the last state counts here. A conflict with an earlier one was settled by the
@@ -271,6 +275,14 @@ mod tests {
         let revoked = facts(6, &[add("ann"), add("bob"), delete("bob")]);
         let restored = Facts { revision: Revision::new(900), ..saved.clone() };
         assert_eq!(users(&saved, &[restored, revoked.clone()]), Ok(Some(revoked.users)));
+    }
+
+    #[test]
+    fn an_earlier_cluster_revives_no_user_that_the_last_one_has_deleted() {
+        let saved = facts(5, &[add("ann")]);
+        let added_again = facts(6, &[add("ann"), delete("ann"), add("ann")]);
+        let revoked = facts(900, &[add("ann"), delete("ann")]);
+        assert_eq!(users(&saved, &[added_again, revoked.clone()]), Ok(Some(revoked.users)));
     }
 
     #[test]
