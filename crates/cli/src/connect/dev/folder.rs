@@ -201,8 +201,13 @@ impl DevFolder {
         let live = load(&path).map_err(|errors| Failure::from(errors).hint(&hint))?;
         let new_text = self.text_of(generated)?;
         let live_text = self.text_of(&live)?;
-        let old_text =
-            load(&self.generated_file()).map_or(Ok(String::new()), |it| self.text_of(&it))?;
+        // Version 0.5.0 has kept no copy, and wrote its own newest format.
+        let old = load(&self.generated_file()).unwrap_or_else(|_| {
+            let mut old = generated.clone();
+            old.cluster.format_max = live.cluster.format_max;
+            old
+        });
+        let old_text = self.text_of(&old)?;
         if live_text == old_text || live_text == new_text {
             return Ok(None);
         }

@@ -252,6 +252,12 @@ mod tests {
         }
 
         let text = std::fs::read_to_string(folder.config_file()).unwrap();
+        let released = DevFolder::at(&dir.path().join("released")).unwrap();
+        std::fs::create_dir(released.dir()).unwrap();
+        let old_text = text.replace("format_max: 12", "format_max: 11");
+        std::fs::write(released.config_file(), old_text).unwrap();
+        assert!(released.edited_config(&config).unwrap().is_none());
+
         let text = text.replace("protocol_calls: true", "protocol_calls: false");
         std::fs::write(folder.config_file(), text).unwrap();
         assert!(!folder.edited_config(&config).unwrap().unwrap().api.protocol_calls);
