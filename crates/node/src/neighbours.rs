@@ -107,7 +107,7 @@ impl Neighbours {
     /// Returns whether, within the last `time`, another cluster with the same name has treated a
     /// node of this process as one of its members. See
     /// [`ClusterId::was_called_by_same_name_cluster`].
-    pub(super) fn was_called_by_same_name_cluster(&self, time: std::time::Duration) -> bool {
+    pub(super) fn was_called_by_same_name_cluster(&self, time: Duration) -> bool {
         let mut started = self.gossip_handles.values().filter_map(OnceLock::get);
         started.any(|(_, cluster)| cluster.was_called_by_same_name_cluster(time))
     }

@@ -263,9 +263,9 @@ impl Rollback {
     }
 }
 
-/// Returns the routes from each of `these` nodes to each of `those`, and back.
-fn routes_between(these: &BTreeSet<NodeId>, those: &BTreeSet<NodeId>) -> BTreeSet<Route> {
-    let pairs = these.iter().flat_map(|&this| those.iter().map(move |&that| (this, that)));
+/// Returns the routes from each of `these` nodes to each of `others`, and back.
+fn routes_between(these: &BTreeSet<NodeId>, others: &BTreeSet<NodeId>) -> BTreeSet<Route> {
+    let pairs = these.iter().flat_map(|&this| others.iter().map(move |&that| (this, that)));
     pairs.flat_map(|(from, to)| [Route { from, to }, Route { from: to, to: from }]).collect()
 }
 
@@ -362,7 +362,9 @@ impl World {
     fn lose_machine(&mut self, place: u64) -> Vec<NodeId> {
         let nodes: Vec<_> =
             self.nodes.keys().copied().filter(|id| place_in_role(*id) == place).collect();
-        nodes.iter().for_each(|&id| self.lose(id));
+        for &id in &nodes {
+            self.lose(id);
+        }
         nodes
     }
 

@@ -234,7 +234,7 @@ impl SmallDisk {
     }
 
     /// Takes all free space, as another program would.
-    fn fill(&self) {
+    pub(super) fn fill(&self) {
         let mut file =
             File::options().create(true).append(true).open(self.0.join("other")).unwrap();
         while file.write_all(&[1; 4096]).is_ok() {}

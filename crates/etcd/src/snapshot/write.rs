@@ -46,8 +46,8 @@ impl Snapshot {
         // compacted revision if that is higher. The store's revision may be beyond its last change.
         // In that case record it as the compacted revision, so that etcd does not go back to a
         // lower one.
-        let last = entries.last().map_or(Revision::FIRST, Entry::modified);
-        let first = if last < store.revision() { store.revision() } else { store.compacted() };
+        let newest = entries.last().map_or(Revision::FIRST, Entry::modified);
+        let first = if newest < store.revision() { store.revision() } else { store.compacted() };
         let lease = |id| Some((id, store.lease(id)?.ttl));
         let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
         leases.sort_by_key(|(id, _)| id.get().to_be_bytes());

@@ -159,9 +159,9 @@ impl ArchiveMetrics {
         let known = self.interval();
         // A learner of version 0.5.0 passes reports on without their interval.
         let interval_ms = if known.as_of_ms >= complete_ms { known.interval_ms } else { u64::MAX };
-        let interval_s = interval_ms.min(ARCHIVER_INTERVAL_MS_MAX).div_ceil(1000);
+        let seconds = interval_ms.min(ARCHIVER_INTERVAL_MS_MAX).div_ceil(1000);
         // Each round reports the previous round, so a report is up to two intervals old.
-        DEFAULT_AGE_LIMIT_MIN_S.max(2 * interval_s + DEFAULT_AGE_LIMIT_MARGIN_S)
+        DEFAULT_AGE_LIMIT_MIN_S.max(2 * seconds + DEFAULT_AGE_LIMIT_MARGIN_S)
     }
 
     /// Discards all progress reports that archivers have sent so far, and ignores them if they are
