@@ -57,7 +57,7 @@ pub use identity::Identity;
 pub use incoming::Incoming;
 pub use name_files::{NameFile, NameFiles};
 pub use old_data::OldData;
-pub use old_learners::{find_learners, read_learner};
+pub use old_learners::{FoundLearners, find_learners, read_learner};
 pub use paxosd_core::backup::{
     Backup, BackupError, Contents, end_part, slots_part, snapshot_part, values_part,
 };

@@ -1,6 +1,7 @@
 //! Finds the directories of old learners in a data directory, and reads what a restore must know
 //! about them.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use paxosd_core::backup::votes::OldVotes;
@@ -15,27 +16,40 @@ use super::{Identity, SurvivorsError, directory_of};
 /// `before-restore-1/learner1`, and one more for a whole data directory that was moved there.
 const SEARCH_DEPTH: usize = 3;
 
-/// Returns the directories of learners in `data_dir` and in its subdirectories, whatever their
-/// names are. A directory that cannot be listed is skipped.
+/// The result of a search for learners.
+#[derive(Debug, Default)]
+pub struct FoundLearners {
+    /// The directories of learners, in order.
+    pub learners: Vec<PathBuf>,
+    /// The directories that this user may not list.
+    pub denied: Vec<PathBuf>,
+}
+
+/// Finds the directories of learners in `data_dir` and in its subdirectories, whatever their names
+/// are.
 #[must_use]
-pub fn find_learners(data_dir: &Path) -> Vec<PathBuf> {
-    let mut learners = Vec::new();
+pub fn find_learners(data_dir: &Path) -> FoundLearners {
+    let mut found = FoundLearners::default();
     let mut folders = vec![data_dir.to_owned()];
     for _ in 0..SEARCH_DEPTH {
         let inside = |folder: PathBuf| {
             list_names(&folder).into_iter().flatten().map(move |name| folder.join(name))
         };
         let paths = std::mem::take(&mut folders).into_iter().flat_map(inside);
-        for path in paths.filter(|path| path.is_dir()) {
+        for path in paths.filter(|path| path.is_dir() && !path.ends_with("lost+found")) {
+            if path.read_dir().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+                found.denied.push(path);
+                continue;
+            }
             match Identity::of(&path) {
-                Ok(Some(identity)) if identity.role == Role::Learner => learners.push(path),
+                Ok(Some(identity)) if identity.role == Role::Learner => found.learners.push(path),
                 Ok(None) => folders.push(path),
                 Ok(Some(_)) | Err(_) => {}
             }
         }
     }
-    learners.sort_unstable();
-    learners
+    found.learners.sort_unstable();
+    found
 }
 
 /// Reads the stopped learner in `path`, without changing its files. Returns `None` if it has never

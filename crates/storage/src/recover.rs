@@ -752,7 +752,7 @@ mod tests {
         old.learner(7, 0, 2);
         old.votes(4, &[old.chosen(3)]);
         let learner = old.dir.path().join("learner7");
-        assert_eq!(find_learners(old.dir.path()), std::slice::from_ref(&learner));
+        assert_eq!(find_learners(old.dir.path()).learners, std::slice::from_ref(&learner));
         assert_eq!(read_learner(&learner).unwrap(), Some(Facts::of(&old.state_machine(3))));
     }
 

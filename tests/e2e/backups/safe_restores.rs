@@ -81,6 +81,7 @@ fn a_revocation_in_the_archive_or_in_the_old_data_stays_in_force() {
     let mistake = write(&cluster)[1].to_string();
     run("users revoke gone");
     archiver.stop();
+    run(&format!("archive extract archive extracted --before {mistake}"));
 
     for (old, source, options, status) in [
         (Some("old"), "saved", &[][..], 401),
@@ -90,6 +91,9 @@ fn a_revocation_in_the_archive_or_in_the_old_data_stays_in_force() {
         put_data_away(&mut cluster, old);
         if source == "archive" {
             fs::remove_dir_all(cluster.data_dir().join("old")).unwrap();
+            let refused = restore(&cluster, "extracted", "learner1", &[]);
+            let said = String::from_utf8_lossy(&refused.stderr);
+            assert!(said.contains("later data may have revoked users"), "{refused:?}");
         }
         let said = done(&restore(&cluster, source, "learner1", options));
         assert_eq!(said.contains("stay in force: gone"), status == 401, "{said}");

@@ -82,6 +82,8 @@ pub struct Facts {
     pub revision: Revision,
     /// The users and roles.
     pub users: Table,
+    /// Whether the state is known to exist, but its users cannot be read here.
+    pub has_unknown_users: bool,
     /// The time of the last jump, in milliseconds since 1970, or 0.
     pub jumped_ms: u64,
 }
@@ -114,6 +116,9 @@ pub enum PlanError {
     /// Either table of users may let somebody in whom the other has revoked.
     #[error("the users in the old data and in the backup have changed independently")]
     UsersDiverge,
+    /// A later state may have revoked somebody.
+    #[error("later data may have revoked users, but its users cannot be read here")]
+    UsersUnknown,
 }
 
 impl Authentication {
@@ -139,8 +144,15 @@ impl Facts {
             index: state_machine.index(),
             revision: state_machine.store().revision(),
             users: state_machine.store().users().clone(),
+            has_unknown_users: false,
             jumped_ms: state_machine.jumped_ms,
         }
+    }
+
+    /// Returns the facts about a state that cannot be read, and that has at least this `revision`.
+    #[must_use]
+    pub fn unreadable(revision: Revision) -> Self {
+        Self { revision, has_unknown_users: true, ..Self::default() }
     }
 
     /// Returns what `backup` says about the time after its state. A backup that was extracted from
@@ -216,6 +228,12 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
     let mut later: Vec<&Facts> = found.iter().filter(is_later).collect();
     later.retain(|_| !planted(Bug::ReviveUsers));
     later.sort_by_key(|facts| Reverse((facts.revision, facts.users.version)));
+    let is_missing = |unknown: &Facts| {
+        unknown.has_unknown_users && later.iter().all(|known| known.revision < unknown.revision)
+    };
+    if saved.users.is_used() && found.iter().any(is_missing) && !planted(Bug::AssumeSavedUsers) {
+        return Err(PlanError::UsersUnknown);
+    }
     let mut newest = &saved.users;
     for (position, Facts { users, .. }) in later.into_iter().enumerate() {
         // An earlier cluster must not bring back a saved user whom a later one has deleted.

@@ -259,6 +259,8 @@ bugs! {
     RecoverAtOldIndices,
     /// A restore ignores the revocations in the old data.
     ReviveUsers,
+    /// A restore takes the saved users although a later state exists that it cannot read.
+    AssumeSavedUsers,
     /// A restore disables authentication because the old data has it disabled.
     AdoptDisabledLogins,
     /// A restore accepts a configuration that ignores the enabled users.

@@ -234,6 +234,7 @@ pub const CASES: &[Case] = &[
         play: restore_chains::restores_in_any_order_reuse_nothing,
     },
     Case { bug: Bug::ReviveUsers, play: restore_chains::a_restore_opens_nothing_that_was_closed },
+    Case { bug: Bug::AssumeSavedUsers, play: restore_chains::an_unreadable_later_state_is_missed },
     Case {
         bug: Bug::AdoptDisabledLogins,
         play: restore_chains::a_restore_opens_nothing_that_was_closed,

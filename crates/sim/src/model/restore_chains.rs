@@ -8,7 +8,7 @@ use paxosd_core::backup::{
     Authentication, Choices, Contents, Facts, Indices, Plan, PlanError, Users,
 };
 use paxosd_core::kv::users::{Credential, Edit, ROOT};
-use paxosd_core::kv::{Op, Put, Request, Txn};
+use paxosd_core::kv::{Op, Put, Request, Store, Txn};
 use paxosd_core::paxos::codec::record::Record;
 use paxosd_core::paxos::state_machine::{Jump, StateMachine};
 use paxosd_core::types::{
@@ -211,4 +211,17 @@ impl Series {
         let delivered = self.log.deliver(self.log.slot().next(), ballot(1), batch);
         delivered.expect("this program reads what it writes");
     }
+}
+/// A later state has revoked a user. The restore knows that this state exists, but cannot read it.
+pub(super) fn an_unreadable_later_state_is_missed() {
+    let mut store = Store::default();
+    let add = Edit::AddUser("ann".to_owned(), Credential::NoPassword);
+    store.apply(&Request::Users(Box::new(add))).expect("the user is new");
+    let saved = Facts { users: store.users().clone(), ..Facts::default() };
+    let later = Facts::unreadable(Revision::new(9));
+    let decide = |found| Plan::decide(Choices::default(), &saved, found, Authentication::Users);
+    let copy = Facts { revision: later.revision, ..saved.clone() };
+    let found = [later, copy];
+    assert!(decide(&found).is_ok(), "a readable copy of the later state is not enough");
+    assert!(decide(&found[..1]).is_err(), "a revoked user is back");
 }

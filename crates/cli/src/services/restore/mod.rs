@@ -23,11 +23,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use paxosd_config::{Config, Env};
 use paxosd_core::backup::{Authentication, Choices, Facts, Indices, Plan, PlanError, Revisions};
 use paxosd_core::kv::Store;
-use paxosd_core::types::Role;
+use paxosd_core::types::{Revision, Role};
 use paxosd_storage::restore_notes::{self, RestoreInputs};
 use paxosd_storage::{
-    Backup, BackupError, Contents, Identity, RestoreError, check_target, clear_if_unused,
-    find_learners, member_table, read_learner, restore_directory,
+    Backup, BackupError, Contents, FoundLearners, Identity, RestoreError, check_target,
+    clear_if_unused, find_learners, member_table, read_learner, restore_directory,
 };
 
 pub(crate) use self::etcd::restore_snapshot_quietly;
@@ -118,7 +118,12 @@ impl FoundingLearner {
             })
         };
         let mut found = Vec::new();
-        for path in find_learners(&self.config.data_dir).iter().filter(|path| !is_known(path)) {
+        let FoundLearners { learners, denied } = find_learners(&self.config.data_dir);
+        for path in denied {
+            output::print_to_stderr(&format!("warning: this user may not read {}", path.display()));
+            found.push(Facts::unreadable(Revision::ZERO));
+        }
+        for path in learners.iter().filter(|path| !is_known(path)) {
             match with_progress("reading the old data", None, || read_learner(path)) {
                 Ok(facts) => found.extend(facts),
                 Err(error) => output::print_to_stderr(&format!(
@@ -146,6 +151,12 @@ impl FoundingLearner {
                     Exit::Refused,
                     "add --users-as-saved to take the users of the backup, and repeat later \
                      revocations before you let callers in",
+                ),
+                PlanError::UsersUnknown => (
+                    Exit::Refused,
+                    "restore from the archive itself, or put a readable copy of an old learner's \
+                     directory into `old` in the data directory. If neither is left, add \
+                     --users-as-saved, and repeat later revocations before you let callers in",
                 ),
             };
             Failure::new(exit, error.to_string()).hint(hint)
@@ -259,8 +270,11 @@ fn describe_inputs(contents: &Contents, choices: Choices, plan: &Plan) -> Restor
 
 fn restore_failure(error: RestoreError, broken: impl Fn(BackupError) -> Failure) -> Failure {
     match error {
-        RestoreError::Occupied { .. } => Failure::new(Exit::Refused, error.to_string())
-            .hint("a new cluster begins without data: stop all nodes, and move their data away"),
+        RestoreError::Occupied { .. } => Failure::new(Exit::Refused, error.to_string()).hint(
+            "a new cluster begins without data: stop all nodes, and move their directories \
+                   into a subdirectory of the data directory, where the restore finds later \
+                   revocations of users",
+        ),
         RestoreError::Backup(error) => broken(error),
         RestoreError::Disk(_) | RestoreError::Log(_) | RestoreError::Checkpoint(_) => {
             Failure::from(anyhow::Error::new(error))

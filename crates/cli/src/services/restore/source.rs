@@ -32,7 +32,7 @@ pub(crate) struct Source {
     /// The newest members of the saved cluster. `None` for a snapshot of etcd.
     epoch: Option<Epoch>,
     /// Whether the input is an archive.
-    is_archive: bool,
+    pub(crate) is_archive: bool,
     write: Box<WriteDirectory>,
 }
 
@@ -128,6 +128,8 @@ impl Source {
             Ok((backup.contents().clone(), Facts::of(backup.log()), Facts::after(&backup)))
         });
         let (contents, saved, later) = verified.map_err(|error| broken_failure(file, &error))?;
+        // The file was extracted from an archive that goes on after it.
+        let later = Facts { has_unknown_users: later.revision > saved.revision, ..later };
         opened.rewind().map_err(|error| broken_failure(file, &error.into()))?;
         Ok(Self {
             file: file.to_owned(),
