@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use paxosd_core::types::Epoch;
 use paxosd_storage::restore_notes::{self, RestoreInputs};
+use paxosd_storage::{Directory, find_learners};
 use tracing::warn;
 
 /// The notes that restores have left for a learner, as it found them at its start.
@@ -20,9 +21,18 @@ pub struct RestoreNotes {
 }
 
 impl RestoreNotes {
-    /// Reads the notes of the learner in `node_dir`, and logs a failed restore. `stored` is the
+    /// Reads the notes of the learner in `directory`, and logs a failed restore. `stored` is the
     /// epoch in the learner's log, or `None` if the learner has no data. Blocks.
-    pub(crate) fn load(data_dir: &Path, node_dir: &Path, stored: Option<&Epoch>) -> Self {
+    pub(crate) fn load(data_dir: &Path, directory: &Directory, stored: Option<&Epoch>) -> Self {
+        let node_dir = directory.path();
+        // A restore with a mistyped option, or without permission, cannot leave its note.
+        if stored.is_none()
+            && directory.is_new()
+            && has_old_directory(data_dir, node_dir)
+            && let Err(error) = restore_notes::record_attempt(data_dir)
+        {
+            warn!(%error, "cannot record that a restore is missing");
+        }
         let is_waiting = stored.is_some_and(|epoch| !epoch.has_members());
         let inputs =
             if is_waiting { restore_notes::load_inputs(node_dir) } else { RestoreInputs::new() };
@@ -34,8 +44,8 @@ impl RestoreNotes {
         if let Some(note) = notes.failure() {
             warn!(
                 note = %note.display(),
-                "a restore on this machine has failed, so no empty cluster is formed; stop the \
-                 nodes and restore again, or delete the note and restart them"
+                "a restore on this machine has failed or is missing, so no empty cluster is \
+                 formed; stop the nodes and restore again, or delete the note and restart them"
             );
         }
         notes
@@ -57,4 +67,11 @@ impl RestoreNotes {
             warn!(%error, "the note about a failed restore stays");
         }
     }
+}
+
+/// Returns whether an earlier directory of the learner in `node_dir` was moved into a subdirectory
+/// of `data_dir`, which is the first step of a restore.
+fn has_old_directory(data_dir: &Path, node_dir: &Path) -> bool {
+    let is_old = |path: &PathBuf| path != node_dir && path.file_name() == node_dir.file_name();
+    find_learners(data_dir).learners.iter().any(is_old)
 }

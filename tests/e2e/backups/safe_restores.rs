@@ -138,6 +138,22 @@ fn a_snapshot_with_authentication_is_restored_without_it_only_on_request() {
 }
 
 #[test]
+fn no_empty_cluster_forms_after_a_restore_with_a_mistyped_option() {
+    let mut cluster = Cluster::ten_with(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+    back_up(&cluster, "saved");
+    put_data_away(&mut cluster, Some("old"));
+    assert!(!restore(&cluster, "saved", "learner1", &["--kep-indices"]).status.success());
+
+    cluster.start_node("learner1");
+
+    cluster.wait_logged("learner1", "so no empty cluster is formed");
+    cluster.kill9_all();
+    fs::remove_file(path(&cluster, "restore-failed")).unwrap();
+    cluster.start_all();
+    assert_eq!(cluster.client(1).send("first").unwrap().json["index"], 1);
+}
+
+#[test]
 fn neither_job_for_kubernetes_overrides_a_decision_of_the_restore() {
     for job in ["k8s/more/restore.yaml", "k8s/chart/templates/restore.yaml"] {
         let text = read(job);

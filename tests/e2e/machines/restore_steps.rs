@@ -185,7 +185,7 @@ fn no_empty_cluster_forms_after_a_failed_restore_until_the_note_is_deleted() {
         group.members[0].start(&mut group.site, "");
         // Without a cluster, nobody can log in at the callers' port.
         let why = "why --config m1.etcd/from-flags.yaml";
-        group.site.wait_for(why, "A restore has failed on learner1, so the nodes refuse");
+        group.site.wait_for(why, "A restore has failed or is missing on learner1, so");
     }
     assert!(group.site.log("m1").contains("a restore on this machine has failed"));
     // The files of the nodes that have waited are no obstacle.

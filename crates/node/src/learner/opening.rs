@@ -66,7 +66,7 @@ pub(super) fn open_log(
     }
     let notes = shared.restore_notes.get_or_init(|| {
         let stored = kept.state.as_ref().map(|(epoch, _)| epoch);
-        RestoreNotes::load(&config.data_dir, directory.path(), stored)
+        RestoreNotes::load(&config.data_dir, directory, stored)
     });
     let settings = LearnerConfig {
         me: LearnerId(shared.me.id),

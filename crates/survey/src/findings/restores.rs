@@ -23,7 +23,8 @@ impl ClusterView<'_> {
         let (nodes, paths): (Vec<&QueriedNode>, Vec<&String>) = failed.unzip();
         let note = paths.first()?;
         let text = format!(
-            "A restore has failed on {}, so the nodes refuse to form an empty cluster.",
+            "A restore has failed or is missing on {}, so the nodes refuse to form an empty \
+             cluster.",
             join_names(&nodes)
         );
         let advice = format!(
