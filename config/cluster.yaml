@@ -24,9 +24,9 @@
 # Each node stores its files in a directory with its name inside this one.
 data_dir: ./data                # (restart)
 
-# A node listens on all addresses of its machine, IPv4 and IPv6, or only on the loopback address if
-# that is its `host`. This setting names another address. To set it for one node only, use the
-# environment variable PAXOSD__LISTEN_ADDRESS.
+# A node listens at its `host` and on the loopback if `host` is an IP address of its machine, and
+# otherwise on all addresses. This setting names another address. To set it for one node only, use
+# the environment variable PAXOSD__LISTEN_ADDRESS.
 # listen_address: 10.0.0.5      # (restart)
 
 cluster:

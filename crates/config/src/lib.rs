@@ -186,8 +186,8 @@ impl Config {
     }
 
     /// Returns the address on which `node` listens: `listen_address` if it is set, or else the
-    /// node's host if that is a loopback address. `None` means all local addresses, because any
-    /// other host is only the name by which other nodes reach `node`.
+    /// node's host if that is a loopback address. With `None`, the choice depends on the
+    /// addresses of the machine, and includes the loopback.
     #[must_use]
     pub fn listen_host<'c>(&'c self, node: &'c NodeConfig) -> Option<&'c str> {
         let is_loopback = node.host == "localhost"

@@ -1,15 +1,34 @@
-//! The host at which a node reaches itself.
+//! The hosts at which a node listens, and reaches itself.
+
+use std::net::{IpAddr, UdpSocket};
 
 use paxosd_config::{Config, NodeConfig, Url};
 use paxosd_http::Address;
+
+/// Returns the addresses on which `node` listens, where `::` means all of them.
+///
+/// If its host is an IP address of this machine, these are that address and the loopback. Any other
+/// host may be a name or lead through NAT, and says nothing about the right interface.
+#[must_use]
+pub fn listen_hosts<'c>(config: &'c Config, node: &'c NodeConfig) -> Vec<&'c str> {
+    let is_local = |host: &&str| {
+        host.parse::<IpAddr>()
+            .is_ok_and(|ip| !ip.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok())
+    };
+    match config.listen_host(node) {
+        Some(host) => vec![host],
+        None if is_local(&node.host.as_str()) => {
+            [&node.host, "127.0.0.1", "::1"].into_iter().filter(is_local).collect()
+        }
+        None => vec!["::"],
+    }
+}
 
 /// Returns the address at which a node reaches itself. `host` is the address that it listens on,
 /// and `None` means all interfaces.
 #[must_use]
 pub fn own_host(host: Option<&str>) -> String {
-    let is_any = |host: &&str| {
-        host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
-    };
+    let is_any = |host: &&str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     host.filter(|host| !is_any(host)).unwrap_or("127.0.0.1").to_owned()
 }
 
@@ -25,7 +44,7 @@ pub(super) fn local_address_of_own_peer_port(
     let own = config.sharing_machine(&me.name)?;
     let is_own =
         own.host.eq_ignore_ascii_case(&address.host) && own.open_peer_port()? == address.port;
-    if !is_own || own.host.parse::<std::net::IpAddr>().is_ok() {
+    if !is_own || own.host.parse::<IpAddr>().is_ok() {
         return None;
     }
     Some(match Url::all_in(&own.peer_listen_urls).next() {

@@ -18,6 +18,7 @@ nodes:
 /// Forms a cluster of them, with one that listens nowhere else, and writes a value.
 const FORM: &str = r#"
 ip link set lo up && ip -6 addr add fd00::1/128 dev lo nodad || exit
+ip -6 addr add fd00::2/128 dev lo nodad || exit
 for name in p1 a1 l1; do
     "$PAXOSD" run --config six.yaml --name $name --parent $$ 2>$name.log &
 done
@@ -30,6 +31,7 @@ until "$PAXOSD" send six --key once --url 'http://[fd00::1]:6001' >send.log 2>&1
 unset PAXOSD__LISTEN_ADDRESS
 "$PAXOSD" health --config six.yaml --name a1
 "$PAXOSD" health --url http://127.0.0.1:8004
+! "$PAXOSD" health --url 'http://[fd00::2]:8004' 2>refused.log || echo 'a1 listens beside its host'
 "#;
 
 #[test]
