@@ -125,6 +125,12 @@ start_minikube() {
 # Only this machine reaches the ports of its Minikube.
 warn_if_open() { uses_minikube || ! is_open || warn open_cluster "$overlay"; }
 
+# refuse_if_open: outside of Minikube, only an overlay that was chosen may publish open ports.
+refuse_if_open() {
+    [[ -n ${given[overlay]-}${recorded[overlay]-} ]] || on_minikube || ! is_open ||
+        fail 4 open_by_default "$(context)" "$overlay"
+}
+
 # confirm_cluster: the plain command is also that for Minikube, and kubectl may point elsewhere.
 confirm_cluster() {
     if [[ -z ${given[overlay]-}${given[registry]-} && -t 0 ]] && ! on_minikube; then
@@ -134,6 +140,7 @@ confirm_cluster() {
 
 # prepare_change: the plan has been shown, and nothing has changed so far.
 prepare_change() {
+    refuse_if_open
     confirm_cluster
     find_earlier_options
     keep_manifests

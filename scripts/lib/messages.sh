@@ -442,6 +442,12 @@ message open_cluster 'warning: the overlay %s publishes NodePorts, a load balanc
     'aviso: o overlay %s publica NodePorts, um balanceador ou um Ingress, sem tokens. Quem os alcança pode ler e gravar tudo.
   Para não publicar nada:  use --overlay production
   Para exigir tokens:      veja docs/operate/kubernetes.md, "TLS and tokens"'
+message open_by_default '"%s" is no Minikube, and the default overlay would publish ports without tokens. Nothing was changed.
+  To publish nothing:  add --overlay production
+  To publish them:     add --overlay %s' \
+    '"%s" não é um Minikube, e o overlay padrão publicaria portas sem tokens. Nada foi alterado.
+  Para não publicar nada:  acrescente --overlay production
+  Para publicá-las:        acrescente --overlay %s'
 message claim_keeps_size 'the volume %s keeps its %s, because Kubernetes cannot change it to %s; see docs/operate/kubernetes.md, "Volumes"' \
     'o volume %s mantém seus %s, porque o Kubernetes não consegue mudá-lo para %s; veja docs/operate/kubernetes.md, "Volumes"'
 message no_monitors 'the Prometheus Operator is not installed, so metrics and alerts are left out' \

@@ -131,6 +131,15 @@ cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
     [[ $status -eq 0 && $output == *'kubernetes.io/arch: amd64'* ]]
 }
 
+@test "outside of Minikube it publishes open ports only if the overlay is named" {
+    printf company >"$STANDIN/context"
+    cat "$ROOT"/k8s/base/{01-configmap,07-nodeport-services}.yaml | sed '1i---' >>"$STANDIN/manifests"
+    run deploy --registry registry.example.com
+    [[ $status -eq 4 && $output == *'add --overlay production'* ]]
+    no_calls 'docker (build|push)'
+    deploy --registry registry.example.com --overlay minikube
+}
+
 @test "outside of Minikube it warns first and last if anybody could write" {
     local warning='Whoever reaches them can read and write everything'
     warnings() { deploy --overlay minikube "$@" 2>&1 | grep -c "$warning" || true; }
