@@ -159,7 +159,15 @@ impl World {
 
     /// A cluster without callers and faults, which has taken one put.
     pub(crate) fn calm(layout: Layout) -> Self {
-        let change = |options: &mut Options| *options = calm_options(layout, options.clone());
+        Self::calm_with(layout, |_| {})
+    }
+
+    /// Returns a [calm](Self::calm) cluster, with the options that `adjust` sets.
+    pub(crate) fn calm_with(layout: Layout, adjust: impl Fn(&mut Options)) -> Self {
+        let change = |options: &mut Options| {
+            *options = calm_options(layout, options.clone());
+            adjust(options);
+        };
         let mut world = Self::with_options(&Plan::of(SEED), Keeps::Hash, change);
         world.workload.is_quiet = true;
         world.workload.answers = Some([].into());

@@ -5,12 +5,14 @@
 //! *lagging* machines miss the writes that those copies lack. Together they are a quorum that knows
 //! nothing of these writes. The acceptors of the remaining machines, which have the votes, stay
 //! away. So only a learner can save the writes. If it responds in time, no rule may break.
-//! Otherwise the writes must survive, or a learner must notice the conflict.
+//! Otherwise the writes must survive, or a learner must notice the conflict. The learner that has
+//! the writes never drops them, not even for a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::kv::{Op, Put, Request, Txn};
 use paxosd_core::paxos::acceptor::LEARNER_WAIT_MAX;
 use paxosd_core::paxos::message::{Envelope, Message, ToProposer};
 use paxosd_core::paxos::proposer::{Members, ProposerStatus};
@@ -55,6 +57,8 @@ struct Rollback {
     learner_delay: Duration,
     /// The roles to which that learner has no links at first.
     cut_from: &'static [Role],
+    /// Whether so much is written after the rollback that the learners which return need snapshots.
+    needs_snapshots: bool,
 }
 
 /// Which directories of a copied machine are put back.
@@ -92,6 +96,7 @@ const PLAIN: Rollback = Rollback {
     changes_members: false,
     learner_delay: Duration::ZERO,
     cut_from: &[],
+    needs_snapshots: false,
 };
 
 /// Plays the rollback of `seed`, if it has one.
@@ -115,14 +120,21 @@ pub(crate) fn run(seed: u64) {
         3 => Rollback { lag, learner_delay: rng.millis(3_000..=8_000), ..plain },
         _ => Rollback { lag, learner_delay: rng.millis(0..=800), ..plain },
     };
-    rollback.play();
+    let needs_snapshots = rollback.learner_delay > LEARNER_WAIT_MAX && rng.random();
+    Rollback { needs_snapshots, ..rollback }.play();
 }
 
 impl Rollback {
     /// Plays the rollback, and returns whether a learner has noticed a conflict.
     fn play(self) -> bool {
         let mut rng = SimRng::of_seed(self.seed).fork(1);
-        let mut world = World::calm(self.layout);
+        let mut world = World::calm_with(self.layout, |options| {
+            if self.needs_snapshots {
+                options.segment_bytes = 16 << 10;
+                options.checkpoint_indices = 16;
+                options.trim_slots = 8;
+            }
+        });
         let groups = self.groups(&world, &mut rng);
         let holders = self.holders(&world, &groups);
         world.write_everywhere(rng.random_range(1..=5));
@@ -151,7 +163,7 @@ impl Rollback {
         let is_in_time = self.restart(&mut world, &groups, &holders);
         world.bring_back_lost();
         world.run_for(CUT_TIME);
-        self.judge(&mut world, &confirmed, is_in_time)
+        self.judge(&mut world, holder, &confirmed, is_in_time)
     }
 
     /// Assigns the machines to the groups.
@@ -221,6 +233,9 @@ impl Rollback {
 
         world.bring_back(first);
         world.call_for(self.learner_delay);
+        if self.needs_snapshots {
+            world.overwrite_key(100);
+        }
         world.bring_back(world.neighbours(holder).into_iter().chain([holder]));
         if self.lag == Lag::SuspendedLeader {
             world.run_for(CONNECT_TIME);
@@ -239,8 +254,15 @@ impl Rollback {
     }
 
     /// Checks that every learner has the `confirmed` values, unless a learner has noticed a
-    /// conflict. Returns whether one has.
-    fn judge(self, world: &mut World, confirmed: &[Bytes], is_in_time: bool) -> bool {
+    /// conflict. The `holder` must have them in any case, because a simulated learner does not move
+    /// its state aside. Returns whether a learner has noticed a conflict.
+    fn judge(
+        self,
+        world: &mut World,
+        holder: NodeId,
+        confirmed: &[Bytes],
+        is_in_time: bool,
+    ) -> bool {
         let before = world.oracle.answered();
         world.write_everywhere(3);
         world.run_for(SETTLE_TIME);
@@ -253,6 +275,8 @@ impl Rollback {
         }
         let is_kept = hosts.iter().all(|host| host.values().starts_with(confirmed));
         assert!(is_kept || is_noticed, "a write is lost, and no learner notices: {self:?}");
+        let kept = world.learner_host(holder.get().into()).values();
+        assert!(kept.starts_with(confirmed), "a learner drops a confirmed write: {self:?}");
         is_noticed
     }
 
@@ -298,6 +322,17 @@ impl World {
     fn write_everywhere(&mut self, count: u64) {
         for _ in 0..count {
             self.write_at(&self.running_with_role(Role::Client));
+            self.run_for(WRITE_INTERVAL);
+        }
+    }
+
+    /// Writes a large value to one key, `count` times. The learners soon delete such slots.
+    fn overwrite_key(&mut self, count: u64) {
+        let then = vec![Op::Put(Put::new("large", vec![b'x'; 2000]))];
+        let request = Request::Txn(Txn { compares: Vec::new(), then, or_else: Vec::new() });
+        let gateway = *self.running_with_role(Role::Client).first().expect("a client node runs");
+        for _ in 0..count {
+            self.ask(gateway, &request);
             self.run_for(WRITE_INTERVAL);
         }
     }
@@ -416,6 +451,21 @@ pub(crate) fn a_stored_slot_without_votes_gets_no_other_value() {
 
 pub(crate) fn a_replaced_leader_overwrites_nothing() {
     Rollback { lag: Lag::SuspendedLeader, cut_from: &[Role::Proposer], ..PLAIN }.play();
+}
+
+pub(crate) fn a_snapshot_does_not_hide_a_conflict() {
+    for layout in [Layout::ThreeMachines, Layout::FiveMachines] {
+        let learner_delay = 2 * LEARNER_WAIT_MAX;
+        let late = Rollback { layout, copies: Copies::Machine, learner_delay, ..PLAIN };
+        assert!(Rollback { needs_snapshots: true, ..late }.play(), "no write is overwritten");
+    }
+}
+
+/// The learner beside the old copy saves the writes, and the third machine returns much later.
+pub(crate) fn a_snapshot_of_the_same_log_is_no_conflict() {
+    let learner_delay = 2 * LEARNER_WAIT_MAX;
+    Rollback { layout: Layout::ThreeMachines, learner_delay, needs_snapshots: true, ..PLAIN }
+        .play();
 }
 
 pub(crate) fn a_leader_continues_after_the_reported_slots() {

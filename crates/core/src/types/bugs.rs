@@ -95,6 +95,10 @@ bugs! {
     ProposeBesideLearner,
     /// A leader proposes new commands in slots that a learner has reported as delivered.
     ProposeInReportedSlot,
+    /// A learner replaces its state with a snapshot that contradicts its delivered slots.
+    InstallOverConflict,
+    /// A learner takes a snapshot's later changes of the leader for a contradiction.
+    CompareUndeliveredSlots,
 
     /// A damaged batch is removed like a torn write, together with the intact batches after it.
     CutTheMiddle,

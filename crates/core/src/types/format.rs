@@ -100,6 +100,9 @@ impl FormatVersion {
     /// the previous line of its stream, and its lines of a file.
     pub const GUARDS: Self = Self(12);
 
+    /// The version in which a snapshot has the digests of the slots near each change of the leader.
+    pub const LANDMARKS: Self = Self(12);
+
     /// The highest version that this binary reads and writes.
     pub const NEWEST: Self = Self(12);
 

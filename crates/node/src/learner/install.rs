@@ -68,6 +68,10 @@ impl Task {
                 return Some(());
             }
         };
+        if self.learner.begin_again_if_contradicted(&transfer) {
+            warn!(%slot, %learner, "the snapshot contradicts writes that this learner has");
+            return Some(());
+        }
         info!(%slot, %learner, "loading a snapshot; reads go to other learners meanwhile");
         self.published.store_copy.send_replace(None);
         let old_keys = self.learner.begin_install();

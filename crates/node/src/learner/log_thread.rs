@@ -346,7 +346,7 @@ impl LogThread {
             ReopenReason::Outvoted => {
                 let folder = disk::retry_while_disk_full(|| directory.quarantine_outvoted_state())?;
                 let text = format!(
-                    "most learners have another state; taking theirs, and keeping this one in {}",
+                    "other learners have another state; taking theirs, and keeping this one in {}",
                     folder.display()
                 );
                 disk::report_damage(shared, text);

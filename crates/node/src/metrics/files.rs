@@ -17,9 +17,11 @@ const REPORT_GAUGES: [ReportGauge; 6] = [
         report.damaged_count.max((!report.is_sound()).into())
     }),
     ("values_missing", "Values that this learner has lost", |report| report.missing_count),
-    ("outvoted_states", "Former states that this learner keeps, as most learners differed", |it| {
-        it.outvoted.len().try_into().unwrap_or(u64::MAX)
-    }),
+    (
+        "outvoted_states",
+        "Former states that this learner keeps, as other learners differed",
+        |it| it.outvoted.len().try_into().unwrap_or(u64::MAX),
+    ),
     ("disk_full", "Whether the disk is full, apart from its reserve", |it| it.is_full.into()),
     ("disk_failing", "Whether the last probe or scrub of the disk failed", |report| {
         (report.failure.is_some() || report.scrub.error.is_some()).into()

@@ -362,7 +362,9 @@ impl LearnerHost {
             self.learner.refuse_arrived(now, arrived, &mut effects);
             return Some(effects);
         };
-        if self.learner.prefers_acceptors_to(&transfer) {
+        if self.learner.prefers_acceptors_to(&transfer)
+            || self.learner.begin_again_if_contradicted(&transfer)
+        {
             self.learner.put_off_arrived(now, arrived);
             return None;
         }

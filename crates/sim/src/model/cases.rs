@@ -183,6 +183,11 @@ pub const CASES: &[Case] = &[
         bug: Bug::ProposeInReportedSlot,
         play: old_copies::a_leader_continues_after_the_reported_slots,
     },
+    Case { bug: Bug::InstallOverConflict, play: old_copies::a_snapshot_does_not_hide_a_conflict },
+    Case {
+        bug: Bug::CompareUndeliveredSlots,
+        play: old_copies::a_snapshot_of_the_same_log_is_no_conflict,
+    },
     Case {
         bug: Bug::ReleaseWithFirstPart,
         play: directed::a_commit_in_parts_releases_nothing_too_early,

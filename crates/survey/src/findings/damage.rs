@@ -37,8 +37,9 @@ impl ClusterView<'_> {
                 );
             }
             if !files.outvoted.is_empty() {
-                let text =
-                    format!("{name} had another state than most learners, and has taken theirs.");
+                let text = format!(
+                    "{name} had a state that other learners contradict, and has taken theirs."
+                );
                 let advice = format!(
                     "Its former state is in {} on its machine. If an old copy of an acceptor's \
                      directory was put back, that state has confirmed writes which the cluster \

@@ -187,7 +187,7 @@ kinds! {
     DiskFailing = "disk_failing", Warning;
     /// A learner does not have the free space that a repair would need.
     NoRepairSpace = "no_repair_space", Warning;
-    /// A learner's state differed from that of most learners. It has adopted theirs, and still
+    /// A learner's state differed from that of other learners. It has adopted theirs, and still
     /// keeps its old state in a quarantine folder.
     LearnerOutvoted = "learner_outvoted", Warning;
     /// Several acceptors vote, but only one learner is a member, so old writes depend on its disk

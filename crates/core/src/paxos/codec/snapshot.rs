@@ -149,6 +149,12 @@ pub(in crate::paxos) struct StateMachineBytes {
     /// How far the most recent files were appended. From format version 12 on.
     #[prost(message, repeated, tag = "18")]
     pub(in crate::paxos) files: Vec<FileProgressBytes>,
+    /// The slots near the recent changes of the leader. From format version 12 on.
+    #[prost(uint64, repeated, tag = "19")]
+    pub(in crate::paxos) landmark_slots: Vec<u64>,
+    /// The digest of the batch in each of the `landmark_slots`.
+    #[prost(fixed64, repeated, tag = "20")]
+    pub(in crate::paxos) landmark_digests: Vec<u64>,
 }
 
 /// The key-value store, as binaries of format version 5 wrote it.

@@ -8,7 +8,9 @@ use super::catch_up::EntriesReply;
 use super::state::State;
 use super::{Arrived, Effect, Learner, RepairAction};
 use crate::kv::Store;
-use crate::paxos::log_file::{Condition, LogStart, Search, StateStream, StoredEntry, Unpacked};
+use crate::paxos::log_file::{
+    Condition, LogStart, Search, StateStream, StoredEntry, Transfer, Unpacked,
+};
 use crate::paxos::message::{Accepted, Repair, SnapshotPart};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, Slot};
@@ -134,6 +136,13 @@ impl Learner {
             arrived.from,
             self.common.context.settings().resend,
         );
+    }
+
+    /// Checks that the intact snapshot in `transfer` continues this learner's log. Returns `true`
+    /// if it does not. The caller must then not install it, and gets [`RepairAction::BeginAgain`].
+    pub fn begin_again_if_contradicted(&mut self, transfer: &Transfer) -> bool {
+        let Some(member) = self.state.member_mut() else { return false };
+        member.begin_again_if_contradicted(&mut self.common, &transfer.landmarks)
     }
 
     /// Begins to install a snapshot: takes the old key-value store out of the learner, so that it

@@ -127,6 +127,7 @@ pub use self::verdict::{Inquiry, Known, Undecided, Verdict};
 /// 1. [`take_arrived`](Self::take_arrived) returns the snapshot, and the host verifies the parts.
 ///    The host can still decline, with [`refuse_arrived`](Self::refuse_arrived) if they are
 ///    damaged, or with [`put_off_arrived`](Self::put_off_arrived) if it cannot use them now.
+///    Otherwise it calls [`begin_again_if_contradicted`](Self::begin_again_if_contradicted).
 /// 2. [`begin_install`](Self::begin_install) takes the old keys out of the learner, and the host
 ///    loads the new state.
 /// 3. [`finish_install`](Self::finish_install) continues with the new state.

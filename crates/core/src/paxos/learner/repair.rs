@@ -39,8 +39,8 @@ pub enum RepairAction {
     /// Check the memory and all files for damage now. Another learner has received damaged bytes
     /// from this one, or has a different state.
     Scrub,
-    /// A majority of the learners has a different state. Keep the files for the operator, and start
-    /// again with an empty directory.
+    /// A majority of the learners has a different state, or a snapshot contradicts the delivered
+    /// slots. Keep the files for the operator, and start again with an empty directory.
     BeginAgain,
 }
 

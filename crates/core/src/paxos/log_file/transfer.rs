@@ -16,7 +16,7 @@ use super::start::HEADER_BYTES;
 use super::{Checkpoint, Cut, Decoder, Files, LogFile, LogStart, StoredEntry, ValueFile};
 use crate::paxos::journal::{Generation, Storage, StorageError, find_batch};
 use crate::paxos::scrub::FileId;
-use crate::paxos::state_machine::{ListCheck, StateMachine};
+use crate::paxos::state_machine::{Landmarks, ListCheck, StateMachine};
 use crate::types::{Epoch, FormatVersion, Index, Slot};
 
 /// The size of each read of a snapshot, in bytes.
@@ -86,6 +86,8 @@ pub struct Transfer {
     pub(super) snapshot_offset: u64,
     /// The state in the snapshot, if it was loaded while it arrived.
     pub(super) loaded_state: Option<Box<Checkpoint>>,
+    /// The landmarks in the snapshot, once it is verified.
+    pub(in crate::paxos) landmarks: Landmarks,
 }
 
 /// One item in the received value files: an entry with values, or a range of values that are
@@ -162,13 +164,18 @@ impl Transfer {
         });
         // A snapshot at another slot than the announced one could move the learner backwards.
         (state_machine.slot() == slot && checked.is_ok() && values.leads_to(state_machine))
-            .then_some(self)
+            .then(|| Self { landmarks: state_machine.landmarks().clone(), ..self })
     }
 
     /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
     /// `None` if the leading `LogStart` is damaged or cannot be read.
     pub(super) fn read_layout(read: &impl ReadAt) -> Option<Self> {
-        let mut transfer = Self { value_files: Vec::new(), snapshot_offset: 0, loaded_state: None };
+        let mut transfer = Self {
+            value_files: Vec::new(),
+            snapshot_offset: 0,
+            loaded_state: None,
+            landmarks: Landmarks::default(),
+        };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
             transfer.snapshot_offset = u64::try_from(length).ok()?;
             for value_file in LogStart::decode(&read(0, length).ok()?)?.volumes.iter() {

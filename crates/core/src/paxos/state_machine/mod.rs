@@ -17,6 +17,7 @@ mod files;
 mod gaps;
 mod idempotency;
 mod jump;
+mod landmarks;
 mod list;
 mod outcome;
 mod receipts;
@@ -43,6 +44,7 @@ pub use self::gaps::{Gap, Gaps};
 pub(super) use self::idempotency::IdempotencyKeyUse;
 use self::idempotency::{AgingKey, IdempotencyKeys};
 pub use self::jump::Jump;
+pub(super) use self::landmarks::Landmarks;
 use self::list::List;
 pub use self::list::ListCheck;
 pub use self::outcome::Outcome;
@@ -192,6 +194,8 @@ pub struct StateMachine {
     file_record: Option<FileRecord>,
     /// The counter of leader changes that etcd's clients see as `raft_term`.
     term: Term,
+    /// The digests of the slots near the recent changes of the leader.
+    landmarks: Landmarks,
 }
 
 impl StateMachine {
@@ -214,6 +218,7 @@ impl StateMachine {
             format: FormatVersion::FIRST,
             file_record: None,
             term: Term::FIRST,
+            landmarks: Landmarks::default(),
         }
     }
 
@@ -274,6 +279,7 @@ impl StateMachine {
             receipts: Receipts::default(),
             list: self.list.clone(),
             store: self.store.for_renewals(),
+            landmarks: Landmarks::default(),
             ..*self
         }
     }
@@ -340,6 +346,11 @@ impl StateMachine {
     #[must_use]
     pub const fn file(&self) -> Option<FileRecord> {
         self.file_record
+    }
+
+    /// The digests of the slots near the recent changes of the leader.
+    pub(super) const fn landmarks(&self) -> &Landmarks {
+        &self.landmarks
     }
 
     /// Applies the batch that was chosen for the next slot, and returns the outcomes of its
@@ -432,8 +443,7 @@ impl StateMachine {
                 answer: None,
             });
         }
-        self.slot = slot;
-        self.evict_expired();
+        self.finish_slot(slot, &batch);
         let last_index = self.index();
         let format = self.format;
         Ok(Delivered {
@@ -497,6 +507,8 @@ impl StateMachine {
             txn_values: self.txn_value_count,
             receipts: self.receipts.to_bytes(),
             term: self.term.to_numbers(),
+            landmark_slots: self.landmarks.slots(),
+            landmark_digests: self.landmarks.digests(),
             imported_through: self.store.imported_through().get(),
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
@@ -544,6 +556,7 @@ impl StateMachine {
         log.txn_value_count = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
         log.term = Term::from_numbers(&snapshot.term)?;
+        log.landmarks = Landmarks::restore(&snapshot.landmark_slots, &snapshot.landmark_digests)?;
         Some(log)
     }
 
@@ -655,6 +668,15 @@ impl StateMachine {
         };
         self.sessions.record_outcome(command.id, outcome, self.logical_time());
         outcome
+    }
+
+    /// Makes `slot` the last delivered slot, after the commands of its `batch` were applied.
+    fn finish_slot(&mut self, slot: Slot, batch: &Batch) {
+        self.slot = slot;
+        if self.format >= FormatVersion::LANDMARKS {
+            self.landmarks.record(slot, batch, self.term.slot);
+        }
+        self.evict_expired();
     }
 
     /// Forgets expired sessions, idempotency keys and transaction outcomes. Runs after each slot.

@@ -4,7 +4,7 @@
 //! serve for that, because two learners can learn one slot at different ballots. The protocol
 //! itself does not use the term.
 
-use super::{Jump, StateMachine};
+use super::{Jump, Landmarks, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, NodeId, Operation, Revision, Sequence,
@@ -105,6 +105,10 @@ impl StateMachine {
         // cluster may have reached higher terms, so skip ahead. The command's `lowest_open` field
         // carries the first slot after the restore.
         let is_of_backup = self.term.slot.get() < command.lowest_open.0;
+        if is_of_backup {
+            // The learners may have restored the same state from different logs.
+            self.landmarks = Landmarks::default();
+        }
         let number = if is_of_backup && !planted(Bug::RepeatTerms) {
             self.term.number.saturating_add(TERM_INCREASE_ON_RESTORE_MIN).max(command.id.sequence.0)
         } else {

@@ -38,8 +38,9 @@ pub(super) struct Replica {
     /// Estimates the size of the slots with key-value requests.
     key_writes: KeyWriteSizes,
     /// Whether the state cannot be trusted: its hash differed from another learner's, so that
-    /// either may be wrong, or it was restored from a backup that the cluster did not begin with.
-    /// This lasts until the learner restarts, unlike a mismatch that `StateAudit` finds.
+    /// either may be wrong, or a snapshot contradicts it, or it was restored from a backup that the
+    /// cluster did not begin with. This lasts until the learner restarts, unlike a mismatch that
+    /// `StateAudit` finds.
     has_diverged: bool,
 }
 

@@ -29,7 +29,7 @@ use crate::paxos::message::{
     Accepted, Identity, Outbound, Repair, ToAcceptor, ToLearner, ToProposer, Vote,
 };
 use crate::paxos::reminders::HighWaterMarks;
-use crate::paxos::state_machine::StateMachine;
+use crate::paxos::state_machine::{Landmarks, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
     AcceptorId, Ballot, Batch, Epoch, EpochId, Instant, LearnerId, Membership, NodeId, ProposerId,
@@ -703,9 +703,34 @@ impl Member {
         out: &mut Vec<Effect>,
     ) {
         let from = reply.from;
-        if let Some(unpacked) = common.fetcher(self.delivered_slot()).on_snapshot(now, reply, out) {
+        if let Some(unpacked) = common.fetcher(self.delivered_slot()).on_snapshot(now, reply, out)
+            && !self.begin_again_if_contradicted(common, unpacked.state_machine.landmarks())
+        {
             self.install_snapshot(common, now, from, unpacked, out);
         }
+    }
+
+    /// Checks the `landmarks` of a snapshot that is about to replace the state. Returns `true` if
+    /// the snapshot comes from a log with other batches in slots that this learner has delivered.
+    /// The state may then have the only copy of confirmed writes, so the host is told to keep it.
+    ///
+    /// This learner gives way even if the sender is in the minority. It needs the sender's slots to
+    /// continue, so a refusal could stop the cluster.
+    pub(crate) fn begin_again_if_contradicted(
+        &mut self,
+        common: &mut CommonState,
+        landmarks: &Landmarks,
+    ) -> bool {
+        // A learner that has not caught up has only copies. If it began again, it could copy the
+        // same slots again, and so fill its disk with former states.
+        let is_contradicted = common.reads.has_caught_up()
+            && self.state_machine().landmarks().contradict(landmarks, self.delivered_slot())
+            && !planted(Bug::InstallOverConflict);
+        if is_contradicted {
+            self.replica.mark_diverged();
+            common.repair.queue_action(RepairAction::BeginAgain);
+        }
+        is_contradicted
     }
 
     /// Prepares to install a snapshot: takes the key-value store out of the state machine. Also
