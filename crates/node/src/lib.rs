@@ -39,6 +39,7 @@ pub mod member_table;
 pub mod metrics;
 mod names;
 pub mod neighbours;
+pub mod old_users;
 mod own_host;
 pub mod peers;
 mod polled;

@@ -3,10 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd_config::Config;
+use paxosd_core::backup::ComparedUsers;
 use paxosd_core::types::Epoch;
 use paxosd_storage::restore_notes::{self, RestoreInputs};
 use paxosd_storage::{Directory, find_learners};
 use tracing::warn;
+
+use crate::old_users::OldUsers;
 
 /// The notes that restores have left for a learner, as it found them at its start.
 #[derive(Debug)]
@@ -14,6 +18,10 @@ pub struct RestoreNotes {
     /// The backup and the options with which the learner was restored. Empty unless the learner was
     /// still waiting for its cluster to form when it started.
     pub inputs: RestoreInputs,
+    /// The users that this restore has taken into account, under the same condition.
+    pub(crate) compared_users: Option<ComparedUsers>,
+    /// The old data on this machine, if the learner has started empty.
+    pub old_users: Option<OldUsers>,
     /// Whether the learner had data at its start, restored or not.
     pub(crate) had_data: bool,
     /// The file which records a failed restore, if it existed at the start.
@@ -23,7 +31,8 @@ pub struct RestoreNotes {
 impl RestoreNotes {
     /// Reads the notes of the learner in `directory`, and logs a failed restore. `stored` is the
     /// epoch in the learner's log, or `None` if the learner has no data. Blocks.
-    pub(crate) fn load(data_dir: &Path, directory: &Directory, stored: Option<&Epoch>) -> Self {
+    pub(crate) fn load(config: &Config, directory: &Directory, stored: Option<&Epoch>) -> Self {
+        let data_dir = &config.data_dir;
         let node_dir = directory.path();
         // A restore with a mistyped option, or without permission, cannot leave its note.
         if stored.is_none()
@@ -37,7 +46,9 @@ impl RestoreNotes {
         let inputs =
             if is_waiting { restore_notes::load_inputs(node_dir) } else { RestoreInputs::new() };
         let failure = restore_notes::failure(data_dir);
-        let notes = Self { inputs, had_data: stored.is_some(), failure };
+        let compared_users = is_waiting.then(|| restore_notes::load_compared_users(node_dir));
+        let old_users = if stored.is_none() { OldUsers::find(config) } else { None };
+        let notes = Self { inputs, compared_users, old_users, had_data: stored.is_some(), failure };
         if notes.had_data {
             notes.forget_failure();
         }

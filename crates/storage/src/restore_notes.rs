@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::backup::{ComparedUsers, UsersMark};
+use paxosd_core::types::Revision;
+
 use super::{DiskError, durable, replace_file};
 
 /// Exists from the beginning of a restore until the restore succeeds, or a learner gets data in
@@ -20,6 +23,9 @@ const FAILURE_TEXT: &str = "A restore into this directory has begun, and has not
 
 /// The file in a restored learner's directory that has its [`RestoreInputs`].
 const INPUTS_FILE: &str = "restored-with.json";
+
+/// The file in a restored learner's directory that has its [`ComparedUsers`].
+const COMPARED_USERS_FILE: &str = "compared-users.json";
 
 /// The backup and the options of a restore, each by its name. Learners form a cluster together only
 /// if they were restored with the same inputs.
@@ -63,4 +69,32 @@ pub fn store_inputs(node_dir: &Path, inputs: &RestoreInputs) -> Result<(), DiskE
 pub fn load_inputs(node_dir: &Path) -> RestoreInputs {
     let bytes = fs::read(node_dir.join(INPUTS_FILE)).unwrap_or_default();
     serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+/// Stores which users the restore of the learner's directory `node_dir` has taken into account.
+///
+/// # Errors
+/// When the file system fails.
+pub fn store_compared_users(node_dir: &Path, compared: &ComparedUsers) -> Result<(), DiskError> {
+    let numbers =
+        |mark: &UsersMark| [mark.jumped_ms, mark.revision.get(), mark.version, mark.digest];
+    let marks: Vec<[u64; 4]> = compared.marks.iter().map(numbers).collect();
+    let text = serde_json::json!([compared.is_waived, marks]).to_string();
+    replace_file(&node_dir.join(COMPARED_USERS_FILE), text.as_bytes())
+}
+
+/// Returns which users the restore of the learner's directory `node_dir` has taken into account. If
+/// that is not known, it counts as having read no old data.
+#[must_use]
+pub fn load_compared_users(node_dir: &Path) -> ComparedUsers {
+    let bytes = fs::read(node_dir.join(COMPARED_USERS_FILE)).unwrap_or_default();
+    let (is_waived, marks): (bool, Vec<[u64; 4]>) =
+        serde_json::from_slice(&bytes).unwrap_or_default();
+    let mark = |[jumped_ms, revision, version, digest]: [u64; 4]| UsersMark {
+        jumped_ms,
+        revision: Revision::new(revision),
+        version,
+        digest,
+    };
+    ComparedUsers { is_waived, marks: marks.into_iter().map(mark).collect() }
 }

@@ -128,6 +128,12 @@ pub struct Brief {
     /// the learner has started before its cluster had formed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub restored_with: BTreeMap<String, String>,
+    /// The directories of old learners that a learner has found when it started empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub old_data: Vec<String>,
+    /// The learner whose old data has later users, if a proposer therefore forms no cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later_users_at: Option<String>,
     /// Whether an epoch has removed the node's machine from the cluster.
     pub is_removed: Option<bool>,
     /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.

@@ -113,6 +113,34 @@ fn a_revocation_in_the_archive_or_in_the_old_data_stays_in_force() {
 }
 
 #[test]
+fn a_revocation_after_a_restore_with_kept_revisions_is_not_undone() {
+    without_tls("the callers here show tokens of their own");
+    let mut cluster = Cluster::ten_with(|config| {
+        ask_for_tokens(config);
+        config.api.users = true;
+        config.nodes.retain(|it| it.name.ends_with('1'));
+    });
+    cluster.wait_for_format();
+    let run = |cluster: &Cluster, line| done(&command(cluster, line).output().unwrap());
+    run(&cluster, "users add bob --may read");
+    run(&cluster, "backup monday");
+    write(&cluster);
+    write(&cluster);
+    run(&cluster, "backup tuesday");
+    put_data_away(&mut cluster, Some("old"));
+    done(&restore(&cluster, "monday", "learner1", &["--keep-revisions"]));
+    cluster.start_all();
+    write(&cluster);
+    run(&cluster, "users revoke bob");
+    put_data_away(&mut cluster, Some("old2"));
+
+    let refused = restore(&cluster, "tuesday", "learner1", &[]);
+
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("independently"), "{refused:?}");
+    done(&restore(&cluster, "tuesday", "learner1", &["--users-as-saved"]));
+}
+
+#[test]
 fn a_snapshot_with_authentication_is_restored_without_it_only_on_request() {
     without_tls("the configuration must have no users");
     let cluster = Cluster::prepare(|_| {});

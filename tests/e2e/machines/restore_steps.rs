@@ -91,6 +91,43 @@ fn twelve_printed_commands_restore_three_running_machines() {
 }
 
 #[test]
+fn a_revocation_that_the_first_machine_has_missed_stays_in_force() {
+    let mut site = cluster(Path::new(PROGRAM));
+    sh(&site, STAND_INS);
+    site.wait_for("why", "All is well.");
+    sh(&site, "paxosd users add ann --may read; paxosd users add bob --may read");
+    site.ok("backup BACKUP");
+    site.kill("machine1");
+    site.ok("keys put hello later --timeout-ms 60000");
+    site.ok("users revoke bob --timeout-ms 60000");
+    // A machine that has lost its disk can restore too.
+    fs::remove_dir_all(site.path("machine1/data")).unwrap();
+    let steps = printed_steps(&site);
+    follow(&mut site, &steps[..steps.len() - 1]);
+
+    let why = wait_for_why(&site, "has changes of users that the restore has missed");
+    assert!(why.contains("with `--name learner1` and without --install"), "{why}");
+    let number = if why.contains("before-restore-1/learner2") { 2 } else { 3 };
+    site.kill("machine1");
+    let copy = format!("cp -r ../machine{number}/data/before-restore-1 data/copied");
+    let restore = "sudo paxosd restore BACKUP --name learner1";
+    sh(&site, &format!("cd machine1; mv data/learner1 away; {copy}; {restore}"));
+    launch(&mut site, Path::new(PROGRAM), "machine1");
+
+    site.wait_for_members(&[1, 2, 3]);
+    let users = site.wait_for("users list", "ann");
+    assert!(!users.contains("bob"), "{users}");
+
+    // The operator can ask for the old users, although the other machines know better.
+    let mut steps = printed_steps(&site);
+    for step in steps.iter_mut().filter(|step| step.command.contains("--install")) {
+        step.command += " --users-as-saved";
+    }
+    follow(&mut site, &steps);
+    site.wait_for("users list", "bob");
+}
+
+#[test]
 fn a_wrong_input_changes_nothing_and_a_prepared_machine_forms_no_empty_cluster() {
     let mut site = cluster_of(1, Path::new(PROGRAM));
     sh(&site, STAND_INS);

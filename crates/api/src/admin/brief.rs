@@ -282,6 +282,7 @@ impl AdminService {
                     listed: (!config.is_accepted_copy())
                         .then(|| config.nodes.iter().map(|node| node.id.get()).collect()),
                     missing_acceptors: missing.map(|acceptor| name_of(acceptor.node())).collect(),
+                    later_users_at: status.later_users_at.map(|learner| name_of(learner.node())),
                     ..self.brief_with_membership()
                 }
             }
@@ -312,7 +313,10 @@ impl AdminService {
                 let is_stranded = *learner.stranded.borrow();
                 let notes = self.shared.restore_notes.get();
                 let failed_restore = notes.and_then(|notes| Some(notes.failure()?.display()));
+                let old_users = notes.and_then(|notes| notes.old_users.as_ref());
+                let old_data = old_users.into_iter().flat_map(|old| &old.directories);
                 Brief {
+                    old_data: old_data.map(|path| path.display().to_string()).collect(),
                     format_version: Some(status.format.get()),
                     seen_slot: Some(status.highest_seen.get()),
                     chosen_slot: Some(status.highest_seen.get()),

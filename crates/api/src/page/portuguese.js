@@ -79,6 +79,11 @@ export const FINDINGS = {
         `Uma restauração falhou, e ${all(nodes)} ${fits(nodes, "se recusa", "se recusam")} a formar um cluster vazio.`,
         "Pare os nós e repita a restauração. `paxosd why` diz o que fazer.",
     ],
+    users_outdated: (nodes) => [
+        `O cluster restaurado não se forma: os dados antigos de ${all(nodes)} têm ` +
+            "usuários mais recentes.",
+        "Repita a restauração com uma cópia desses dados. `paxosd why` diz o que fazer.",
+    ],
     mixed_directories: (nodes) => [
         `Os diretórios de dois clusters estão misturados: ${all(nodes)} ` +
             `${fits(nodes, "tem", "têm")} os dados de outro cluster.`,

@@ -27,6 +27,7 @@
 //! Each entry is an encoded [`Record::Entry`], preceded by its length (4 bytes).
 
 pub mod archive;
+mod old_users;
 mod plan;
 mod restore;
 pub mod votes;
@@ -36,6 +37,7 @@ use std::io::{self, Read};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
+pub use self::old_users::{ComparedUsers, UsersMark, UsersReport};
 pub use self::plan::{Authentication, Choices, Facts, Indices, Plan, PlanError, Revisions, Users};
 pub use self::restore::{LoadError, load};
 use crate::kv::RAISE_MAX;

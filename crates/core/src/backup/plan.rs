@@ -5,9 +5,9 @@
 //! same rules (ADR 0082). The callers only collect the facts: the state to restore, and whatever
 //! else they can find of the old cluster.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 
-use super::Backup;
+use super::{Backup, ComparedUsers, UsersMark};
 use crate::kv::RAISE_MAX;
 use crate::kv::users::Table;
 use crate::paxos::state_machine::{Jump, StateMachine};
@@ -97,6 +97,8 @@ pub struct Plan {
     pub jump: Option<Jump>,
     /// The users and roles that replace those of the restored state.
     pub users: Option<Table>,
+    /// The users that were taken into account, for comparison with those on other machines.
+    pub compared: ComparedUsers,
 }
 
 /// Why a restore must not begin with the operator's choices.
@@ -205,7 +207,11 @@ impl Plan {
         if authentication.would_open(&users) && !planted(Bug::RestoreWithoutLogins) {
             return Err(PlanError::UsersIgnored);
         }
+        let own = UsersMark::of(saved);
+        let marks = found.iter().map(UsersMark::of).filter(|mark| mark.may_be_after(&own));
+        let is_waived = choices.users != Users::Newest;
         Ok(Self {
+            compared: ComparedUsers { is_waived, marks: marks.collect() },
             skip_to,
             jump: Jump::above(index, revision, jumped_ms),
             users: (!users.has_same_contents(&saved.users)).then_some(users),
@@ -234,6 +240,7 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
     if saved.users.is_used() && found.iter().any(is_missing) && !planted(Bug::AssumeSavedUsers) {
         return Err(PlanError::UsersUnknown);
     }
+    let jumped_ms = later.iter().map(|facts| facts.jumped_ms).fold(saved.jumped_ms, u64::max);
     let mut newest = &saved.users;
     for (position, Facts { users, .. }) in later.into_iter().enumerate() {
         // An earlier cluster must not bring back a saved user whom a later one has deleted.
@@ -248,10 +255,29 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
             return Err(PlanError::UsersDiverge);
         }
     }
+    let mut lower = found.iter().filter(|facts| facts.revision < saved.revision);
+    if lower.any(|facts| is_on_later_branch(facts, newest, jumped_ms)) {
+        return Err(PlanError::UsersDiverge);
+    }
     let mut newest = newest.clone();
     newest.is_enabled |= saved.users.is_enabled && !planted(Bug::AdoptDisabledLogins);
     newest.check_root_user().map_err(|_| PlanError::UsersDiverge)?;
     Ok(newest)
+}
+
+/// Whether the `lower` state may have a revocation that `newest` lacks, although its revision is
+/// below the saved one. A restore of an older backup that keeps its revisions leads to such a
+/// state. `jumped_ms` is the time of the last jump of the states with higher revisions.
+fn is_on_later_branch(lower: &Facts, newest: &Table, jumped_ms: u64) -> bool {
+    // A table that was only imported has revoked nobody.
+    let has_edits = lower.users.version > 1 && !lower.users.has_same_contents(newest);
+    let is_later = match lower.jumped_ms.cmp(&jumped_ms) {
+        Ordering::Greater => !newest.may_follow(&lower.users),
+        // Without a jump, only the tables can show the order, and an imported one does not.
+        Ordering::Equal => newest.version > 1 && lower.users.may_follow(newest),
+        Ordering::Less => false,
+    };
+    has_edits && is_later && !planted(Bug::IgnoreLowerRevisions)
 }
 
 #[cfg(test)]
@@ -285,6 +311,18 @@ mod tests {
         for old in [keeps_bob, facts(9, &[add("eve")])] {
             assert_eq!(users(&saved, &[old]), Err(PlanError::UsersDiverge));
         }
+    }
+
+    #[test]
+    fn a_revocation_after_a_restore_that_has_kept_lower_revisions_is_refused() {
+        let saved = facts(9, &[add("ann"), add("bob")]);
+        let revoked = facts(5, &[add("ann"), add("bob"), delete("bob")]);
+        for jumped_ms in [0, 1] {
+            let old = Facts { jumped_ms, ..revoked.clone() };
+            assert_eq!(users(&saved, &[old]), Err(PlanError::UsersDiverge));
+        }
+        // A later restore has settled the conflict.
+        assert_eq!(users(&Facts { jumped_ms: 1, ..saved }, &[revoked]), Ok(None));
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Plan {
         let for_jump =
             if self.skips_revisions() { FormatVersion::KEYS } else { FormatVersion::SNAPSHOTS };
         let format = self.users.as_ref().map_or(for_jump, |users| users.format().max(for_jump));
-        let has_changes = *self != Self::default() || !operations.is_empty();
+        let has_changes = self.jump.is_some() || self.users.is_some() || !operations.is_empty();
         let entry =
             has_changes.then(|| deliver_unproposed(state_machine, format, operations, now_ms));
         if let Some(users) = &self.users {

@@ -24,6 +24,12 @@ pub enum Event {
         /// The learner.
         learner: LearnerId,
     },
+    /// The proposer does not form a restored cluster, because the old data on the machine of a
+    /// learner has users that the restore has missed.
+    UsersOutdated {
+        /// That learner.
+        learner: LearnerId,
+    },
     /// While the cluster was being formed, its acceptors joined different first epochs.
     FormationConflict {
         /// An acceptor that has joined another epoch than this node.
@@ -203,7 +209,9 @@ impl Event {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::EpochKnown { .. } => "epoch",
-            Self::FormationWaits { .. } | Self::LearnerJoins { .. } => "formation-waits",
+            Self::FormationWaits { .. }
+            | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. } => "formation-waits",
             Self::FormationConflict { .. } => "formation-conflict",
             Self::RestoredUnlike { .. } => "restored-unlike",
             Self::NotMember { .. } => "not-member",
@@ -252,6 +260,7 @@ impl Event {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
             | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -287,6 +296,7 @@ impl Event {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
             | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -320,6 +330,7 @@ impl Event {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
             | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. }
             | Self::Asks
             | Self::Prepares { .. }
             | Self::Elected { .. }
@@ -345,6 +356,7 @@ impl Event {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
             | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -379,6 +391,7 @@ impl Event {
             Self::EpochKnown { .. }
             | Self::FormationWaits { .. }
             | Self::LearnerJoins { .. }
+            | Self::UsersOutdated { .. }
             | Self::FormationConflict { .. }
             | Self::RestoredUnlike { .. }
             | Self::NotMember { .. }
@@ -491,6 +504,11 @@ impl fmt::Display for Description<'_> {
             Event::LearnerJoins { learner } => write!(
                 f,
                 "no new cluster is formed: {} was made to join one, and no node here knows it",
+                self.node_name("learner", learner.node())
+            ),
+            Event::UsersOutdated { learner } => write!(
+                f,
+                "no cluster is formed: the old data of {} has later users; see `paxosd why`",
                 self.node_name("learner", learner.node())
             ),
             Event::FormationConflict { acceptor } => write!(

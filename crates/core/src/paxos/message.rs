@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::backup::UsersReport;
 use crate::kv::Quota;
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochId, FileRecord, FormatVersion,
@@ -394,6 +395,8 @@ pub enum ToProposer {
     /// A learner's reply to `AskEpoch`: it knows no epoch, but was set up to join an existing
     /// cluster. So the proposer must not form an empty one.
     Joins,
+    /// A learner's reply to `AskEpoch`, if it knows no epoch and was restored or has old data.
+    Users(Box<UsersReport>),
 }
 
 /// Which commands the disk of an acceptor or a learner can still store.
@@ -596,7 +599,8 @@ impl ToProposer {
             Self::ResolveSlots { .. }
             | Self::Delivered { .. }
             | Self::Stored { .. }
-            | Self::Joins => Some(Role::Learner),
+            | Self::Joins
+            | Self::Users(_) => Some(Role::Learner),
             Self::Submit { .. } | Self::AskEpoch | Self::Epoch(_) | Self::Space(_) => None,
         }
     }
@@ -691,6 +695,8 @@ impl Message {
                 FormatVersion::REPAIRS
             }
             Self::Proposer(ToProposer::Joins) => FormatVersion::RECORDS,
+            // An older binary would take this for `Joins`, and form a cluster with outdated users.
+            Self::Proposer(ToProposer::Users(_)) => FormatVersion::GUARDS,
             // This first epoch continues from a backup. An older binary would ignore that, and form
             // a different cluster without the restored data.
             Self::Acceptor(ToAcceptor::Form { epoch }) if has_succession(epoch) => {

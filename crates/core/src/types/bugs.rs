@@ -265,6 +265,12 @@ bugs! {
     ReviveUsers,
     /// A restore takes the saved users although a later state exists that it cannot read.
     AssumeSavedUsers,
+    /// A restore ignores the revocations in a later cluster that has lower revisions.
+    IgnoreLowerRevisions,
+    /// A restored cluster forms although another machine has old data with later users.
+    FormWithOutdatedUsers,
+    /// A restored cluster forms before every learner has read the users in its old data.
+    FormBeforeOldUsers,
     /// A restore disables authentication because the old data has it disabled.
     AdoptDisabledLogins,
     /// A restore accepts a configuration that ignores the enabled users.

@@ -259,6 +259,9 @@ impl Task {
                     if let ToLearner::Heartbeat { ballot, .. } = &message {
                         self.shared.see_leader(*ballot);
                     }
+                    if self.epoch.is_none() {
+                        self.update_old_users(&message);
+                    }
                     if let ToLearner::Questions { gateway, questions } = message {
                         for question in questions {
                             self.on_link_read(now, gateway, question);
@@ -275,6 +278,18 @@ impl Task {
             }
             Input::LinkDown(_) => {}
             Input::Call(call) => self.on_call(now, call),
+        }
+    }
+
+    /// Begins to read the users in the old data if `message` is from a restored learner that waits
+    /// for its cluster. Passes the result to the state machine before that replies to a proposer.
+    fn update_old_users(&mut self, message: &ToLearner) {
+        let notes = self.shared.restore_notes.get();
+        let Some(old_users) = notes.and_then(|notes| notes.old_users.as_ref()) else { return };
+        if matches!(message, ToLearner::Epoch(Some(epoch)) if !epoch.has_members()) {
+            old_users.begin_reading();
+        } else if matches!(message, ToLearner::AskEpoch) {
+            self.learner.set_old_users(old_users.marks());
         }
     }
 

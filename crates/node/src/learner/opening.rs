@@ -66,7 +66,7 @@ pub(super) fn open_log(
     }
     let notes = shared.restore_notes.get_or_init(|| {
         let stored = kept.state.as_ref().map(|(epoch, _)| epoch);
-        RestoreNotes::load(&config.data_dir, directory, stored)
+        RestoreNotes::load(&config, directory, stored)
     });
     let settings = LearnerConfig {
         me: LearnerId(shared.me.id),
@@ -85,6 +85,12 @@ pub(super) fn open_log(
     }
     if notes.failure().is_some() {
         learner.only_join();
+    }
+    if let Some(compared) = &notes.compared_users {
+        learner.set_compared_users(compared.clone());
+    }
+    if let Some(old_users) = &notes.old_users {
+        learner.set_old_users(old_users.marks());
     }
     let marker = disk::retry_while_disk_full(|| {
         CatchUpMarker::create_if_catching_up(directory.path(), &mut learner, log.may_lack_slots())

@@ -241,6 +241,12 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ReviveUsers, play: restore_chains::a_restore_opens_nothing_that_was_closed },
     Case { bug: Bug::AssumeSavedUsers, play: restore_chains::an_unreadable_later_state_is_missed },
     Case {
+        bug: Bug::IgnoreLowerRevisions,
+        play: restore_chains::kept_revisions_hide_no_revocation,
+    },
+    Case { bug: Bug::FormWithOutdatedUsers, play: restores::no_cluster_forms_with_outdated_users },
+    Case { bug: Bug::FormBeforeOldUsers, play: restores::no_cluster_forms_with_outdated_users },
+    Case {
         bug: Bug::AdoptDisabledLogins,
         play: restore_chains::a_restore_opens_nothing_that_was_closed,
     },

@@ -91,6 +91,21 @@ pub(super) fn a_restore_opens_nothing_that_was_closed() {
     assert!(without_setting(Users::Without).is_ok(), "the operator cannot leave the users out");
 }
 
+/// An older backup is restored with its revisions, and a user is revoked. The newer backup still
+/// has that user, and the higher revision.
+pub(super) fn kept_revisions_hide_no_revocation() {
+    let mut series = Series::new(1);
+    series.edit_users([Edit::AddUser("gone".into(), Credential::NoPassword)]);
+    let older = series.log.clone();
+    series.write();
+    let newer = Facts::of(&series.log);
+    series.log = older;
+    series.edit_users([Edit::DeleteUser("gone".into())]);
+    let old = Facts { jumped_ms: series.now_ms, ..Facts::of(&series.log) };
+    let plan = Plan::decide(Choices::default(), &newer, &[old], Authentication::Users);
+    assert!(plan == Err(PlanError::UsersDiverge), "a revoked user is back");
+}
+
 /// The current cluster of a series, and what callers know from all its clusters.
 struct Series {
     log: StateMachine,

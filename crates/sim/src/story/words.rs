@@ -114,6 +114,7 @@ fn label_to_proposer(cast: &Cast, focus: &Focus, message: &ToProposer) -> String
         ToProposer::Delivered { slot, .. } => format!("Delivered through slot {slot}"),
         ToProposer::Stored { .. } => "I have it on disk".to_owned(),
         ToProposer::Space(space) => format!("Space on my disk: {space:?}"),
+        ToProposer::Users(_) => "I know these users".to_owned(),
         ToProposer::Joins => "I was made to join".to_owned(),
         ToProposer::AskEpoch => "Which epoch is it?".to_owned(),
         ToProposer::Epoch(epoch) => label_epoch(epoch.as_ref()),
@@ -350,6 +351,7 @@ fn tell(cast: &Cast, event: &Event) -> Option<String> {
         Event::EpochKnown { .. }
         | Event::FormationWaits { .. }
         | Event::LearnerJoins { .. }
+        | Event::UsersOutdated { .. }
         | Event::FormationConflict { .. }
         | Event::RestoredUnlike { .. }
         | Event::NotMember { .. }

@@ -101,6 +101,8 @@ kinds! {
     NotFormed = "not_formed", Error;
     /// A restore has failed, so the nodes form no empty cluster.
     RestoreFailed = "restore_failed", Error;
+    /// A restored cluster does not form, because another machine has later users.
+    UsersOutdated = "users_outdated", Error;
     /// Most acceptors have lost their data.
     AcceptorsLost = "acceptors_lost", Error;
     /// Nodes run with the directories of two clusters. It is a warning while writes work.

@@ -1,4 +1,4 @@
-//! Findings about restores that have failed, or that differ between learners.
+//! Findings about restores that have failed, have missed later users, or differ between learners.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,6 +33,33 @@ impl ClusterView<'_> {
             singular_or_plural(&nodes, "that machine", "these machines")
         );
         Some(finding(Kind::RestoreFailed, &nodes, text, advice))
+    }
+
+    /// Explains why no cluster has formed, if the old data of an empty learner has users that the
+    /// restore has missed.
+    pub(super) fn users_outdated_finding(&self) -> Option<Finding> {
+        let mut proposers = self.with_role(Role::Proposer).filter_map(QueriedNode::state);
+        let name = proposers.find_map(|state| state.later_users_at.as_ref())?;
+        let learner = self.with_role(Role::Learner).find(|node| node.target.name == *name)?;
+        let is_restored =
+            |node: &&QueriedNode| node.state().is_some_and(|state| state.delivered_slot > Some(0));
+        let restored: Vec<_> = self.with_role(Role::Learner).filter(is_restored).collect();
+        let founder = &restored.first()?.target.name;
+        let old_data = learner.state()?.old_data.join(" and ");
+        let text = format!(
+            "The new cluster does not form, because the old data of {name} has changes of users \
+             that the restore has missed. A revoked user could come back."
+        );
+        let advice = format!(
+            "Stop the nodes on the machine of {}, and move the restored learner's directory away. \
+             Copy {old_data} from the machine of {name}, with the acceptor's directory beside it, \
+             into a new subdirectory of the data directory of {founder}. As the user of the nodes, \
+             run the restore there again, with `--name {founder}` and without --install. Then \
+             start the nodes. To get the users of the backup instead, copy nothing and add \
+             --users-as-saved.",
+            join_names(&restored)
+        );
+        Some(finding(Kind::UsersOutdated, &[learner], text, advice))
     }
 
     /// Explains why no cluster has formed, if learners were restored from different backups or with

@@ -120,6 +120,7 @@ impl ClusterView<'_> {
         }
         if let Some(finding) = self
             .restores_differ_finding()
+            .or_else(|| self.users_outdated_finding())
             .or_else(|| self.failed_restore_finding())
             .or_else(|| self.cluster_not_found_finding())
         {

@@ -2,8 +2,6 @@
 //! archive or a snapshot of etcd.
 
 use paxosd_config::Env;
-use paxosd_core::backup::Facts;
-use paxosd_core::types::Revision;
 
 use crate::args::RestoreArgs;
 use crate::output;
@@ -38,12 +36,7 @@ pub(crate) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
     // The old data can be read only when the nodes have stopped. Find all other refusals before.
     source.plan(&founder, &[])?;
     let old_data = installation.stop_nodes()?;
-    let mut found = founder.read_old_data(&[]);
-    if founder.config.machines.len() > 1 && !source.is_archive {
-        // The other machines may have old data even if this one has lost its disk.
-        found.push(Facts::unreadable(Revision::ZERO));
-    }
-    let plan = source.plan(&founder, &found).map_err(|failure| {
+    let plan = source.plan(&founder, &founder.read_old_data(&[])).map_err(|failure| {
         failure.append_hint("the nodes are stopped, but their data and files are unchanged")
     })?;
     installation.replace(old_data, || source.restore(&founder, &plan))

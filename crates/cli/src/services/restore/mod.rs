@@ -223,6 +223,8 @@ impl FoundingLearner {
         restore_notes::clear_failure(&self.config.data_dir).map_err(anyhow::Error::new)?;
         // The inputs only improve a diagnosis, so a full disk must not fail a finished restore.
         drop(restore_notes::store_inputs(&self.node_dir, &inputs));
+        // Without this note, the cluster at worst refuses to form, and says why.
+        drop(restore_notes::store_compared_users(&self.node_dir, &plan.compared));
         // Delete the local copy of the old table of machines, because the new cluster takes its
         // machines from its configuration file.
         if let Some(machine) = self.config.machine_of(&self.name) {

@@ -32,7 +32,7 @@ pub(crate) struct Source {
     /// The newest members of the saved cluster. `None` for a snapshot of etcd.
     epoch: Option<Epoch>,
     /// Whether the input is an archive.
-    pub(crate) is_archive: bool,
+    is_archive: bool,
     write: Box<WriteDirectory>,
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Table, User};
 use crate::types::FormatVersion;
+use crate::types::xxh3::xxh3_64;
 
 impl Table {
     /// Whether edits of `earlier` can have led to this table, so that this table has all its
@@ -34,6 +35,16 @@ impl Table {
     /// Whether both tables admit the same callers with the same permissions.
     pub(crate) fn has_same_contents(&self, other: &Self) -> bool {
         self.is_enabled == other.is_enabled && self.differing_names(other).is_empty()
+    }
+
+    /// Returns a hash that is the same for all tables that have the same contents.
+    pub(crate) fn digest_of_contents(&self) -> u64 {
+        let mut contents = Self { version: 0, last_number: 0, ..self.clone() };
+        for user in contents.users.values_mut() {
+            user.generation = 0;
+            user.pass = 0;
+        }
+        xxh3_64(&contents.to_bytes())
     }
 
     /// Returns the names of the users and roles that differ between the two tables.

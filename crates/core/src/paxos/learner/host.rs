@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::catch_up::EntriesReply;
 use super::state::State;
 use super::{Arrived, Effect, Learner, RepairAction};
+use crate::backup::{ComparedUsers, UsersMark};
 use crate::kv::Store;
 use crate::paxos::log_file::{
     Condition, LogStart, Search, StateStream, StoredEntry, Transfer, Unpacked,
@@ -23,6 +24,21 @@ impl Learner {
     pub fn only_join(&mut self) {
         if let State::Joining(joining) = &mut self.state {
             joining.forbid_forming_empty_cluster();
+        }
+    }
+
+    /// Tells a restored learner which users its restore has taken into account.
+    pub fn set_compared_users(&mut self, compared: ComparedUsers) {
+        if let State::Joining(joining) = &mut self.state {
+            joining.set_compared_users(compared);
+        }
+    }
+
+    /// Tells an empty learner about the users in the old data on its machine. With `None`, they are
+    /// not read yet, and a restored cluster waits for them. Call this after [`Learner::only_join`].
+    pub fn set_old_users(&mut self, marks: Option<Vec<UsersMark>>) {
+        if let State::Joining(joining) = &mut self.state {
+            joining.set_old_users(marks);
         }
     }
 

@@ -7,7 +7,8 @@ use super::phase::{Leading, Phase, Pipeline};
 use super::{ChangeStatus, Proposer};
 use crate::paxos::edits::KnownFile;
 use crate::types::{
-    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, Membership, ProposerId, Slot,
+    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Instant, LearnerId, Membership, ProposerId,
+    Slot,
 };
 
 /// The state of a proposer, for status pages and metrics.
@@ -43,6 +44,8 @@ pub struct ProposerStatus {
     /// The acceptors of the epoch that are disconnected, have not replied for a while, or cannot
     /// vote.
     pub missing: BTreeSet<AcceptorId>,
+    /// The learner whose old data has later users, if that keeps a restored cluster from forming.
+    pub later_users_at: Option<LearnerId>,
 }
 
 /// The newest proposal in flight.
@@ -84,6 +87,11 @@ impl Proposer {
             format: shared.log.format().unwrap_or_default(),
             acceptors: self.formed().map_or(shared.config.acceptors.len(), |it| it.acceptors.len()),
             missing: shared.missing_acceptors(now, &acceptors),
+            later_users_at: if let Phase::Forming(formation) = phase {
+                formation.learner_with_later_users()
+            } else {
+                None
+            },
         }
     }
 

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_config::{Config, NodeConfig};
-use paxosd_core::backup::Plan;
+use paxosd_core::backup::{ComparedUsers, Plan};
 use paxosd_core::kv::Store;
 use paxosd_core::takeover::{Decision, Import};
-use paxosd_storage::{Backup, Identity, directory_of, replace_private, restore_directory};
+use paxosd_storage::{
+    Backup, Identity, directory_of, replace_private, restore_directory, restore_notes,
+};
 use serde::{Deserialize, Serialize};
 
 use super::etcd_folders::sync_folder;
@@ -95,10 +97,14 @@ impl Staging {
             &Plan::default(),
             (config.journal.segment_bytes, u64::try_from(now.as_millis()).unwrap_or(u64::MAX)),
         );
-        written.map(drop).map_err(|error| {
+        written.map_err(|error| {
             Failure::from(anyhow::Error::new(error).context("store the data of etcd"))
                 .hint("etcd's files are unchanged; the disk needs space for a copy of them")
-        })
+        })?;
+        // etcd has the current users, whatever an earlier takeover has left on the other members.
+        let compared = ComparedUsers { is_waived: true, marks: Vec::new() };
+        restore_notes::store_compared_users(&folder, &compared).map_err(anyhow::Error::new)?;
+        Ok(())
     }
 
     /// Durably makes the import the directory `learner_dir`, unless an earlier start has done so.

@@ -39,6 +39,7 @@ pub(super) const PRE_VOTE_RESIGN: u8 = 0x23;
 /// The upper four bits of the kind of every message to a proposer.
 pub(super) const PROPOSER: u8 = 0x30;
 /// A learner reports that it waits to join an existing cluster, so no new one may be formed.
+/// With a body, it reports the users that it was restored with, or that its old data has.
 pub(super) const LEARNER_WAITS_TO_JOIN: u8 = 0x30;
 /// An acceptor's identity, sent to a proposer.
 pub(super) const PROPOSER_IDENTITY: u8 = 0x31;

@@ -24,6 +24,7 @@
 
 mod body;
 mod kind;
+mod old_users;
 mod parts;
 mod reader;
 mod repair;

@@ -16,6 +16,7 @@ use crate::types::{
 };
 
 use super::body::{self, convert_all, node, required, required_u128, required_uuid};
+use super::old_users::JoinsBody;
 use super::repair::{RepairBody, SpaceBody};
 use super::{WireError, kind, take};
 
@@ -269,7 +270,7 @@ impl Reader {
                 self.decode_body::<()>()?;
                 ToProposer::AskEpoch
             }
-            kind::LEARNER_WAITS_TO_JOIN => self.decode_body::<()>().map(|()| ToProposer::Joins)?,
+            kind::LEARNER_WAITS_TO_JOIN => self.decode_body::<JoinsBody>()?.into(),
             kind::DISK_SPACE => ToProposer::Space(self.decode_body::<SpaceBody>()?.into()),
             kind::PROPOSER_EPOCH => ToProposer::Epoch(self.decode_optional_epoch()?),
             other => return Err(WireError::Kind(other)),

@@ -10,6 +10,7 @@ use crate::paxos::message::{
 use crate::types::{FormatVersion, Slot};
 
 use super::body::{self, length, node_number};
+use super::old_users::JoinsBody;
 use super::repair::{RepairBody, SpaceBody};
 use super::{
     EPOCH_PRESENT_FLAG, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH_BYTES, LATER_EPOCH_FLAG, kind,
@@ -241,6 +242,9 @@ impl Writer<'_> {
             }
             ToProposer::Space(space) => self.encode(kind::DISK_SPACE, &SpaceBody::from(*space)),
             ToProposer::Joins => self.encode(kind::LEARNER_WAITS_TO_JOIN, &()),
+            ToProposer::Users(report) => {
+                self.encode(kind::LEARNER_WAITS_TO_JOIN, &JoinsBody::from(&**report))
+            }
             ToProposer::AskEpoch => self.encode(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
                 let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::{CommonState, Member};
+use crate::backup::{ComparedUsers, Facts, UsersMark, UsersReport};
 use crate::kv::Store;
 use crate::paxos::epochs::{self, EpochDiscovery};
 use crate::paxos::event::Event;
@@ -34,6 +35,8 @@ pub(crate) struct Joining {
     /// Whether the learner must not help to form an empty cluster. It may still join an existing
     /// cluster, or one that begins with a backup.
     must_not_form_empty_cluster: bool,
+    /// What the learner tells the proposers about users. `None` if it has nothing to tell.
+    users: Option<UsersReport>,
     /// The backup from which the learner was restored, or `None` if the learner has no data. In
     /// that case it has no state machine yet, because the memory limits of a state machine come
     /// from the epoch.
@@ -65,6 +68,22 @@ impl Joining {
         self.must_not_form_empty_cluster = true;
     }
 
+    /// Records which users the restore of this learner has taken into account.
+    pub(crate) fn set_compared_users(&mut self, compared: ComparedUsers) {
+        let Some(backup) = &self.backup else { return };
+        let own = UsersMark::of(&Facts::of(backup.replica.state_machine()));
+        self.users = Some(UsersReport::Restored { epoch: backup.epoch.digest(), own, compared });
+    }
+
+    /// Records the users in the old data of this empty learner. `None` if they are not read yet.
+    pub(crate) fn set_old_users(&mut self, marks: Option<Vec<UsersMark>>) {
+        if self.backup.is_none() {
+            let may_have_users = marks.as_ref().is_none_or(|marks| !marks.is_empty());
+            let only_joins = self.must_not_form_empty_cluster;
+            self.users = may_have_users.then_some(UsersReport::Old { marks, only_joins });
+        }
+    }
+
     /// Takes the keys out of the restored state, if there is one.
     pub(crate) fn take_store(&mut self) -> Option<Store> {
         self.backup.as_mut().map(|backup| backup.replica.take_store())
@@ -90,7 +109,7 @@ impl Joining {
                 self.discovery.add_hinted_epoch(epoch);
             }
         } else if matches!(message, ToLearner::AskEpoch) {
-            out.extend(self.reply_to_ask_epoch(&common.context, from).map(Effect::Send));
+            self.on_ask_epoch(&common.context, from, out);
         } else if sender_epoch.is_some() && !self.has_heard_of_epoch {
             // The message itself is useless without the epoch. But it shows that the cluster has
             // formed, and its first writes are waiting for this learner. So ask for the epoch now,
@@ -207,6 +226,21 @@ impl Joining {
             None => Replica::new(StateMachine::new(membership.epoch().limits)),
         };
         Some(Member::join(common, membership, replica, out))
+    }
+
+    /// Replies to a node that asks for the epoch. A proposer is also told about users.
+    fn on_ask_epoch(&self, context: &Context, from: NodeId, out: &mut Vec<Effect>) {
+        let Some(reply) = self.reply_to_ask_epoch(context, from) else { return };
+        if let (Outbound::Proposer(to, _), Some(report)) = (&reply, &self.users) {
+            let users = ToProposer::Users(Box::new(report.clone()));
+            out.push(Effect::Send(Outbound::Proposer(*to, users)));
+            if self.backup.is_none() {
+                // This report replaces the reply, so that no proposer can form a cluster without
+                // it, even if its binary is too old to receive it.
+                return;
+            }
+        }
+        out.push(Effect::Send(reply));
     }
 
     /// Returns the reply to a node that asks for the epoch, or `None` to stay silent. Proposers

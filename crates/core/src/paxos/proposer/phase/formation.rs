@@ -16,10 +16,12 @@
 //!
 //! A learner that was restored from a backup reports the state with which the new cluster begins.
 //! Without such a learner, a learner that was told to join an existing cluster prevents a new one.
+//! So does an empty learner whose old data has users that the restore has missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Transition;
+use crate::backup::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::epochs::{EpochDiscovery, epoch_request};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
@@ -27,7 +29,9 @@ use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
 use crate::paxos::state_machine::Jump;
 use crate::types::planted::{Bug, planted};
-use crate::types::{AcceptorId, Epoch, FormatVersion, Instant, LearnerId, Membership, Role};
+use crate::types::{
+    AcceptorId, Epoch, EpochDigest, FormatVersion, Instant, LearnerId, Membership, Role,
+};
 
 /// Limits how often one acceptor is sent `Form` between two periodic queries. An acceptor that
 /// refuses to join would otherwise be asked again after each of its replies.
@@ -49,6 +53,11 @@ pub(crate) struct Formation {
     restored_learners: BTreeMap<LearnerId, Epoch>,
     /// The learners that were told to join an existing cluster.
     joining_learners: BTreeSet<LearnerId>,
+    /// The users of the restored learners. An entry counts only while its learner reports the epoch
+    /// that it names.
+    restored_users: BTreeMap<LearnerId, RestoredUsers>,
+    /// The users in the old data of empty learners. `None` while a learner has not read them.
+    old_users: BTreeMap<LearnerId, Option<Vec<UsersMark>>>,
     /// How often each acceptor has replied since the last periodic query.
     reply_counts: BTreeMap<AcceptorId, u32>,
     /// When to query the acceptors and learners again.
@@ -59,6 +68,14 @@ pub(crate) struct Formation {
     last_reported_event: Option<Event>,
 }
 
+/// The fields of a [`UsersReport::Restored`].
+#[derive(Debug)]
+struct RestoredUsers {
+    epoch: EpochDigest,
+    own: UsersMark,
+    compared: ComparedUsers,
+}
+
 impl Formation {
     pub(super) fn new(now: Instant) -> Self {
         Self {
@@ -66,6 +83,8 @@ impl Formation {
             learners_without_epoch: BTreeSet::new(),
             restored_learners: BTreeMap::new(),
             joining_learners: BTreeSet::new(),
+            restored_users: BTreeMap::new(),
+            old_users: BTreeMap::new(),
             reply_counts: BTreeMap::new(),
             next_round_at: now,
             query_rounds_begun: 0,
@@ -176,11 +195,68 @@ impl Formation {
         self.adopt_or_form_epoch(shared, out)
     }
 
+    /// Handles a learner's report of the users that it was restored with, or that its old data has.
+    pub(super) fn on_learner_users(
+        &mut self,
+        shared: &Shared,
+        learner: LearnerId,
+        report: UsersReport,
+        out: &mut Vec<Effect>,
+    ) -> Option<Transition> {
+        match report {
+            UsersReport::Restored { epoch, own, compared } => {
+                // The learner's epoch follows.
+                self.restored_users.insert(learner, RestoredUsers { epoch, own, compared });
+                None
+            }
+            UsersReport::Old { marks, only_joins } => {
+                self.record_learner_epoch(learner, None);
+                self.joining_learners.extend(only_joins.then_some(learner));
+                self.old_users.insert(learner, marks);
+                self.adopt_or_form_epoch(shared, out)
+            }
+        }
+    }
+
+    /// Returns the learner whose old data has the latest users that no restore has taken into
+    /// account, if a learner was restored.
+    pub(in crate::paxos::proposer) fn learner_with_later_users(&self) -> Option<LearnerId> {
+        let old = self
+            .old_users
+            .iter()
+            .flat_map(|(learner, marks)| marks.iter().flatten().map(move |mark| (mark, *learner)));
+        // A restored learner that reports no users has an older binary, and may have missed any.
+        let missed = old.filter(|(mark, _)| {
+            self.current_restored_users().all(|users| users.compared.has_missed(&users.own, mark))
+        });
+        missed.max().map(|(_, learner)| learner).filter(|_| !self.restored_learners.is_empty())
+    }
+
+    /// Returns the reports that belong to the current epochs of the restored learners.
+    fn current_restored_users(&self) -> impl Iterator<Item = &RestoredUsers> {
+        self.restored_learners.iter().filter_map(|(learner, epoch)| {
+            self.restored_users.get(learner).filter(|users| users.epoch == epoch.digest())
+        })
+    }
+
+    /// Checks that the old data of no learner can have users that the restore has missed.
+    fn check_restored_users(&self) -> Result<(), Event> {
+        let unread = self.old_users.iter().filter(|(_, marks)| marks.is_none());
+        let missing: Vec<_> = unread.map(|(learner, _)| learner.node()).collect();
+        let is_waived = self.current_restored_users().any(|users| users.compared.is_waived);
+        if !missing.is_empty() && !is_waived && !planted(Bug::FormBeforeOldUsers) {
+            return Err(Event::FormationWaits { missing });
+        }
+        let learner = self.learner_with_later_users();
+        learner.map_or(Ok(()), |learner| Err(Event::UsersOutdated { learner }))
+    }
+
     /// Records the epoch that `learner` has reported, in place of its earlier reports. An epoch
     /// without members describes a backup from which the learner was restored.
     fn record_learner_epoch(&mut self, learner: LearnerId, epoch: Option<&Epoch>) {
         self.restored_learners.remove(&learner);
         self.joining_learners.remove(&learner);
+        self.old_users.remove(&learner);
         if let Some(epoch) = epoch.filter(|epoch| epoch.has_members()) {
             self.learners_without_epoch.remove(&learner);
             self.discovery.add_hinted_epoch(epoch);
@@ -239,6 +315,9 @@ impl Formation {
             .iter()
             .filter_map(|identity| identity.epoch.clone())
             .find(|epoch| epoch.cluster == config.cluster);
+        if begun.is_none() && backup.is_some() {
+            self.check_restored_users()?;
+        }
         let epoch = begun.unwrap_or_else(|| Epoch {
             cluster: config.cluster.clone(),
             acceptors: identities.iter().map(|it| (it.acceptor, it.storage)).collect(),

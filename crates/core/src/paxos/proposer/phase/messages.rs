@@ -49,6 +49,10 @@ impl Phase {
                 let Self::Forming(formation) = self else { return };
                 formation.on_learner_joins(shared, LearnerId(from), out)
             }
+            ToProposer::Users(report) => {
+                let Self::Forming(formation) = self else { return };
+                formation.on_learner_users(shared, LearnerId(from), *report, out)
+            }
             ToProposer::Promise { .. }
             | ToProposer::Vote(_)
             | ToProposer::Nack { .. }
@@ -254,6 +258,7 @@ impl Phase {
             | ToProposer::Epoch(_)
             | ToProposer::Space(_)
             | ToProposer::Joins
+            | ToProposer::Users(_)
             | ToProposer::AskEpoch => {}
         }
     }

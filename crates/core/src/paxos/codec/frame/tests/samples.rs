@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use uuid::Uuid;
 
+use crate::backup::{ComparedUsers, UsersMark, UsersReport};
 use crate::kv;
 use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{
@@ -147,6 +148,9 @@ fn acceptor_to_proposer() -> Named<ToProposer> {
 }
 
 fn others_to_proposer() -> Named<ToProposer> {
+    let users = |report| ToProposer::Users(Box::new(report));
+    let own = UsersMark { jumped_ms: 1, revision: Revision::new(2), version: 3, digest: 4 };
+    let compared = ComparedUsers { is_waived: true, marks: vec![own] };
     let commands = vec![
         Submission { id: command_id(1), command: Bytes::from("first") },
         Submission { id: command_id(2), command: Bytes::from("second") },
@@ -173,6 +177,9 @@ fn others_to_proposer() -> Named<ToProposer> {
         ("space-journal-full", ToProposer::Space(Space::JournalFull)),
         ("space-exhausted", ToProposer::Space(Space::Exhausted)),
         ("joins", ToProposer::Joins),
+        ("restored-users", users(UsersReport::Restored { epoch: EpochDigest(5), own, compared })),
+        ("old-users", users(UsersReport::Old { marks: Some(vec![own]), only_joins: true })),
+        ("unread-users", users(UsersReport::Old { marks: None, only_joins: false })),
     ]
 }
 
