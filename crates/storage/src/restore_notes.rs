@@ -77,7 +77,7 @@ pub fn load_inputs(node_dir: &Path) -> RestoreInputs {
 /// When the file system fails.
 pub fn store_compared_users(node_dir: &Path, compared: &ComparedUsers) -> Result<(), DiskError> {
     let numbers =
-        |mark: &UsersMark| [mark.jumped_ms, mark.revision.get(), mark.version, mark.digest];
+        |mark: &UsersMark| [mark.level_ms, mark.revision.get(), mark.version, mark.digest];
     let marks: Vec<[u64; 4]> = compared.marks.iter().map(numbers).collect();
     let text = serde_json::json!([compared.is_waived, marks]).to_string();
     replace_file(&node_dir.join(COMPARED_USERS_FILE), text.as_bytes())
@@ -90,8 +90,8 @@ pub fn load_compared_users(node_dir: &Path) -> ComparedUsers {
     let bytes = fs::read(node_dir.join(COMPARED_USERS_FILE)).unwrap_or_default();
     let (is_waived, marks): (bool, Vec<[u64; 4]>) =
         serde_json::from_slice(&bytes).unwrap_or_default();
-    let mark = |[jumped_ms, revision, version, digest]: [u64; 4]| UsersMark {
-        jumped_ms,
+    let mark = |[level_ms, revision, version, digest]: [u64; 4]| UsersMark {
+        level_ms,
         revision: Revision::new(revision),
         version,
         digest,

@@ -13,8 +13,8 @@ use crate::types::{EpochDigest, Revision};
 /// greater marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct UsersMark {
-    /// The time of the last jump before the state, in milliseconds since 1970, or 0.
-    pub jumped_ms: u64,
+    /// The time up to which the state has used the levels of jumps, in milliseconds since 1970.
+    pub level_ms: u64,
     /// The revision of the key-value store.
     pub revision: Revision,
     /// How many times the table of users has changed.
@@ -58,7 +58,7 @@ impl UsersMark {
     #[must_use]
     pub fn of(facts: &Facts) -> Self {
         Self {
-            jumped_ms: facts.jumped_ms,
+            level_ms: facts.level_ms(),
             revision: facts.revision,
             version: facts.users.version,
             digest: facts.users.digest_of_contents(),
@@ -68,7 +68,7 @@ impl UsersMark {
     /// Whether this state has users that may be later than those of `saved`. The revision alone
     /// does not tell, because a restore can keep the revisions of an older backup.
     pub(super) fn may_be_after(&self, saved: &Self) -> bool {
-        self.version > 0 && (self.revision >= saved.revision || self.jumped_ms > saved.jumped_ms)
+        self.version > 0 && (self.revision >= saved.revision || self.level_ms > saved.level_ms)
     }
 }
 
@@ -81,7 +81,7 @@ impl ComparedUsers {
         // A learner that has lagged behind a state that the restore has read knows nothing new.
         let is_behind = |read: &UsersMark| {
             let is_earlier = (old.revision, old.version) < (read.revision, read.version);
-            is_earlier && old.jumped_ms <= read.jumped_ms
+            is_earlier && old.level_ms <= read.level_ms
         };
         let has_lagged =
             old.version <= own.version && self.marks.iter().chain([own]).any(is_behind);
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn later_users_are_missed_until_the_restore_has_read_or_waived_them() {
-        let of_restored_cluster = UsersMark { jumped_ms: 1, ..mark(2, 2, 20) };
+        let of_restored_cluster = UsersMark { level_ms: 1, ..mark(2, 2, 20) };
         for old in [mark(5, 4, 40), mark(9, 1, 10), of_restored_cluster] {
             assert!(ComparedUsers::default().has_missed(&OWN, &old), "{old:?}");
             assert!(!having_read(old).has_missed(&OWN, &old), "{old:?}");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     const fn mark(revision: u64, version: u64, digest: u64) -> UsersMark {
-        UsersMark { jumped_ms: 0, revision: Revision::new(revision), version, digest }
+        UsersMark { level_ms: 0, revision: Revision::new(revision), version, digest }
     }
 
     fn having_read(mark: UsersMark) -> ComparedUsers {

@@ -163,6 +163,15 @@ impl Facts {
     pub fn after<R>(backup: &Backup<R>) -> Self {
         Self { revision: backup.highest_revision_seen, ..Self::default() }
     }
+
+    /// Returns the time up to which this state has used the levels of jumps, or 0. It orders the
+    /// states of different clusters. A jump of only the indices shows in the index alone.
+    pub(super) fn level_ms(&self) -> u64 {
+        if Jump::is_below_all_levels(self.index) {
+            return self.jumped_ms;
+        }
+        self.jumped_ms.max(Jump::time_ms_above(self.index))
+    }
 }
 
 impl Plan {
@@ -240,7 +249,7 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
     if saved.users.is_used() && found.iter().any(is_missing) && !planted(Bug::AssumeSavedUsers) {
         return Err(PlanError::UsersUnknown);
     }
-    let jumped_ms = later.iter().map(|facts| facts.jumped_ms).fold(saved.jumped_ms, u64::max);
+    let level_ms = later.iter().map(|facts| facts.level_ms()).fold(saved.level_ms(), u64::max);
     let mut newest = &saved.users;
     for (position, Facts { users, .. }) in later.into_iter().enumerate() {
         // An earlier cluster must not bring back a saved user whom a later one has deleted.
@@ -256,7 +265,7 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
         }
     }
     let mut lower = found.iter().filter(|facts| facts.revision < saved.revision);
-    if lower.any(|facts| is_on_later_branch(facts, newest, jumped_ms)) {
+    if lower.any(|facts| is_on_later_branch(facts, newest, level_ms)) {
         return Err(PlanError::UsersDiverge);
     }
     let mut newest = newest.clone();
@@ -267,11 +276,11 @@ fn newest_users(saved: &Facts, found: &[Facts]) -> Result<Table, PlanError> {
 
 /// Whether the `lower` state may have a revocation that `newest` lacks, although its revision is
 /// below the saved one. A restore of an older backup that keeps its revisions leads to such a
-/// state. `jumped_ms` is the time of the last jump of the states with higher revisions.
-fn is_on_later_branch(lower: &Facts, newest: &Table, jumped_ms: u64) -> bool {
+/// state. `level_ms` is the highest [`Facts::level_ms`] of the states with higher revisions.
+fn is_on_later_branch(lower: &Facts, newest: &Table, level_ms: u64) -> bool {
     // A table that was only imported has revoked nobody.
     let has_edits = lower.users.version > 1 && !lower.users.has_same_contents(newest);
-    let is_later = match lower.jumped_ms.cmp(&jumped_ms) {
+    let is_later = match lower.level_ms().cmp(&level_ms) {
         Ordering::Greater => !newest.may_follow(&lower.users),
         // Without a jump, only the tables can show the order, and an imported one does not.
         Ordering::Equal => newest.version > 1 && lower.users.may_follow(newest),
@@ -317,8 +326,8 @@ mod tests {
     fn a_revocation_after_a_restore_that_has_kept_lower_revisions_is_refused() {
         let saved = facts(9, &[add("ann"), add("bob")]);
         let revoked = facts(5, &[add("ann"), add("bob"), delete("bob")]);
-        for jumped_ms in [0, 1] {
-            let old = Facts { jumped_ms, ..revoked.clone() };
+        for index in [Index::ZERO, Index::new(1 << 44)] {
+            let old = Facts { index, ..revoked.clone() };
             assert_eq!(users(&saved, &[old]), Err(PlanError::UsersDiverge));
         }
         // A later restore has settled the conflict.

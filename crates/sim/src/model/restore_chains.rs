@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use paxosd_core::backup::votes::OldVotes;
 use paxosd_core::backup::{
-    Authentication, Choices, Contents, Facts, Indices, Plan, PlanError, Users,
+    Authentication, Choices, Contents, Facts, Indices, Plan, PlanError, Revisions, Users,
 };
 use paxosd_core::kv::users::{Credential, Edit, ROOT};
 use paxosd_core::kv::{Op, Put, Request, Store, Txn};
@@ -99,9 +99,13 @@ pub(super) fn kept_revisions_hide_no_revocation() {
     let older = series.log.clone();
     series.write();
     let newer = Facts::of(&series.log);
+    let choices = Choices { revisions: Revisions::Keep, ..Choices::default() };
+    let plan = Plan::decide(choices, &Facts::of(&older), &[], Authentication::Users);
+    let jump = plan.ok().and_then(|plan| plan.jump).expect("it skips indices");
     series.log = older;
+    series.choose(jump.batch(ground::proposer(0).node(), series.now_ms));
     series.edit_users([Edit::DeleteUser("gone".into())]);
-    let old = Facts { jumped_ms: series.now_ms, ..Facts::of(&series.log) };
+    let old = Facts::of(&series.log);
     let plan = Plan::decide(Choices::default(), &newer, &[old], Authentication::Users);
     assert!(plan == Err(PlanError::UsersDiverge), "a revoked user is back");
 }

@@ -46,7 +46,7 @@ pub(super) fn only_damage_excuses_a_later_epoch() {
 
 /// One learner was restored. The old data beside the other one has users that the restore lacks.
 pub(super) fn no_cluster_forms_with_outdated_users() {
-    let later = UsersMark { jumped_ms: 0, revision: Revision::new(9), version: 2, digest: 7 };
+    let later = UsersMark { level_ms: 0, revision: Revision::new(9), version: 2, digest: 7 };
     let unread = ComparedUsers::default();
     assert!(!forms(unread.clone(), None), "a revoked user is back");
     assert!(!forms(unread.clone(), Some(vec![later])), "a revoked user is back");

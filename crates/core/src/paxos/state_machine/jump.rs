@@ -83,8 +83,7 @@ impl Jump {
             (Some(_), Some(_)) => Skipped::Both,
             (Some(_), None) => Skipped::Indices,
         };
-        let used_levels = index.map_or(0, |index| index.next().get().saturating_sub(LEVEL_MIN));
-        let index_ms = PLAUSIBLE_CLOCK_MS_MIN + used_levels.div_ceil(LEVEL_PER_MS);
+        let index_ms = Self::time_ms_above(index.unwrap_or_default());
         let used_until_ms = jumped_ms.max(index_ms);
         Some(Self { skipped, revision: revision.unwrap_or_default(), used_until_ms })
     }
@@ -183,6 +182,12 @@ impl Jump {
         }
         let arbitrary_ms = self.used_until_ms.saturating_add(clock_ms % FALLBACK_ELAPSED_MS_MAX);
         Some(Index::new(level_at(arbitrary_ms)).plus(REVISIONS_SKIPPED))
+    }
+
+    /// Returns the first time whose level is above `index`, in milliseconds since 1970.
+    pub(crate) fn time_ms_above(index: Index) -> u64 {
+        let used_levels = index.get().saturating_add(1).saturating_sub(LEVEL_MIN);
+        PLAUSIBLE_CLOCK_MS_MIN + used_levels.div_ceil(LEVEL_PER_MS)
     }
 
     /// Whether `index` is lower than any index to which a cluster can jump.

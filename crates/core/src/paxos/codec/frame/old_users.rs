@@ -43,7 +43,7 @@ struct Old {
 #[derive(Clone, Copy, PartialEq, Message)]
 struct Mark {
     #[prost(uint64, tag = "1")]
-    jumped_ms: u64,
+    level_ms: u64,
     #[prost(uint64, tag = "2")]
     revision: u64,
     #[prost(uint64, tag = "3")]
@@ -92,13 +92,13 @@ impl From<JoinsBody> for ToProposer {
 }
 
 impl From<&UsersMark> for Mark {
-    fn from(&UsersMark { jumped_ms, revision, version, digest }: &UsersMark) -> Self {
-        Self { jumped_ms, revision: revision.get(), version, digest }
+    fn from(&UsersMark { level_ms, revision, version, digest }: &UsersMark) -> Self {
+        Self { level_ms, revision: revision.get(), version, digest }
     }
 }
 
 impl From<Mark> for UsersMark {
-    fn from(Mark { jumped_ms, revision, version, digest }: Mark) -> Self {
-        Self { jumped_ms, revision: Revision::new(revision), version, digest }
+    fn from(Mark { level_ms, revision, version, digest }: Mark) -> Self {
+        Self { level_ms, revision: Revision::new(revision), version, digest }
     }
 }

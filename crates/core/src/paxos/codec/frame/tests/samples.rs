@@ -149,7 +149,7 @@ fn acceptor_to_proposer() -> Named<ToProposer> {
 
 fn others_to_proposer() -> Named<ToProposer> {
     let users = |report| ToProposer::Users(Box::new(report));
-    let own = UsersMark { jumped_ms: 1, revision: Revision::new(2), version: 3, digest: 4 };
+    let own = UsersMark { level_ms: 1, revision: Revision::new(2), version: 3, digest: 4 };
     let compared = ComparedUsers { is_waived: true, marks: vec![own] };
     let commands = vec![
         Submission { id: command_id(1), command: Bytes::from("first") },
