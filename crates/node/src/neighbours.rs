@@ -131,7 +131,7 @@ impl Neighbours {
         machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
-    /// Returns whether every node of this process has loaded its data, or has had its time for that.
+    /// Returns whether every node of this process has loaded its data, or has had time to.
     pub(super) fn is_start_over(&self) -> bool {
         self.started_nodes.read().len() == self.nodes.len()
             || self.created_at.elapsed() >= START_WAIT_MAX

@@ -123,7 +123,7 @@ mod tests {
         assert_matches!(lock(), Err(DiskError::InUse { .. }));
         drop(running);
         symlink("backups", path("acceptor8")).unwrap();
-        assert_matches!(lock(), Err(DiskError::Io { act: "move", .. }));
+        assert_matches!(OldData::check_movable(dir.path()), Err(DiskError::Io { act: "move", .. }));
         fs::remove_file(path("acceptor8")).unwrap();
 
         let table = path("table");

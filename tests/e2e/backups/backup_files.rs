@@ -83,8 +83,8 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
         assert_eq!(old.json["next_index"], 502);
         let skipped = caller.get("/get-values?from=502").unwrap();
         assert_eq!((skipped.status, &skipped.json["oldest_index"]), (410, &json!(SKIP_TO)));
-        let newest = caller.get("/get-values").unwrap();
-        assert_eq!(newest.json["values"], json!(["after the restore"]));
+        let newest = caller.get("/get-values?limit=2").unwrap();
+        assert_eq!(newest.json["values"], json!([values.last(), "after the restore"]));
         let outcome = caller.get(&format!("/requests/{request}")).unwrap();
         assert_eq!(outcome.json["state"], "applied", "{}", outcome.json);
     }

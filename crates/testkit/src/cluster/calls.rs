@@ -137,9 +137,7 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
         let caller = self.node_caller(learner);
         values_of_pages(|from| {
             let path = format!("/get-values?from={from}&limit=10000&consistency={consistency}");
-            let page = caller.get(&path).unwrap();
-            assert_eq!(page.status, 200, "{learner}: {}", page.json);
-            page.json
+            caller.get(&path).unwrap().json
         })
     }
 
@@ -195,17 +193,23 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
 }
 
 /// The values of all pages, which `page_from` reads from an index on. Index 1 must come first, and
-/// each page must join the one before.
-pub fn values_of_pages(page_from: impl Fn(usize) -> Value) -> Vec<Value> {
+/// each page must join the one before, or the gap of a restore.
+pub fn values_of_pages(page_from: impl Fn(u64) -> Value) -> Vec<Value> {
     let mut values = Vec::new();
+    let mut from = 1;
     loop {
-        let page = page_from(values.len() + 1);
+        let page = page_from(from);
+        if page["skipped"]["first_index"] == from {
+            from = page["resume_index"].as_u64().unwrap();
+            continue;
+        }
         let Value::Array(found) = &page["values"] else { panic!("{page}") };
-        assert_eq!(page["first_index"], values.len() + 1, "{}", page["next_index"]);
+        assert_eq!(page["first_index"], from, "{}", page["next_index"]);
         if found.is_empty() {
             return values;
         }
         values.extend(found.iter().cloned());
-        assert_eq!(page["next_index"], values.len() + 1);
+        from += u64::try_from(found.len()).unwrap();
+        assert_eq!(page["next_index"], from);
     }
 }
