@@ -43,7 +43,8 @@ fn describe_indices(plan: &Plan, newest: Index, now_ms: u64) -> String {
 
 fn describe_users(plan: &Plan, saved: &Table) -> Option<String> {
     let Some(users) = &plan.users else {
-        let text = "The users and roles are as they were saved, without their logins.";
+        let text = "The users and roles are as they were saved, without their logins. Repeat any \
+                    later revocations.";
         return (!saved.users.is_empty()).then(|| text.to_owned());
     };
     if !users.is_used() {
