@@ -574,10 +574,8 @@ impl fmt::Display for Description<'_> {
                 write!(f, "delivers slot {slot}, through index {index}")
             }
             Event::Fetches { slot, peer } => {
-                let from = peer.map_or_else(
-                    || "the acceptors".to_owned(),
-                    |node| self.node_name("node", node),
-                );
+                let from = peer.map(|node| self.node_name("node", node));
+                let from = from.as_deref().unwrap_or("the acceptors");
                 write!(f, "fetches slot {slot} and later ones from {from}")
             }
             Event::Restores { slot, learner } => {

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::kv::Quota;
 use crate::paxos::codec::record::file_record_bytes;
 use crate::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToPreVoteResponder, ToProposer,
@@ -228,10 +229,7 @@ impl Writer<'_> {
                     learner: node_number(learner.node()),
                     slot: slot.get(),
                     format: format.map(FormatVersion::get),
-                    quota: quota.map(|quota| body::Quota {
-                        max_bytes: quota.max_bytes,
-                        history_ms: quota.history_ms,
-                    }),
+                    quota: quota.map(quota_body),
                     file: file.map(file_record_bytes),
                 };
                 self.encode(kind::DELIVERED, &body)
@@ -389,4 +387,8 @@ impl Writer<'_> {
 /// bytes.
 fn format_number(format: FormatVersion) -> u32 {
     if format == FormatVersion::FIRST { 0 } else { format.get() }
+}
+
+const fn quota_body(quota: Quota) -> body::Quota {
+    body::Quota { max_bytes: quota.max_bytes, history_ms: quota.history_ms }
 }
