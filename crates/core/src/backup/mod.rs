@@ -27,7 +27,6 @@
 //! Each entry is an encoded [`Record::Entry`], preceded by its length (4 bytes).
 
 pub mod archive;
-mod old_users;
 mod plan;
 mod restore;
 pub mod votes;
@@ -37,12 +36,12 @@ use std::io::{self, Read};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-pub use self::old_users::{ComparedUsers, UsersMark, UsersReport};
 pub use self::plan::{Authentication, Choices, Facts, Indices, Plan, PlanError, Revisions, Users};
 pub use self::restore::{LoadError, load};
 use crate::kv::RAISE_MAX;
 use crate::paxos::codec::record::{Record, RecordError, Summary};
 use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
+pub use crate::paxos::old_users::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
 use crate::types::{Epoch, FormatVersion, Index, NewerFormat, Revision, Slot, StorageId};
 

@@ -164,13 +164,16 @@ impl Facts {
         Self { revision: backup.highest_revision_seen, ..Self::default() }
     }
 
-    /// Returns the time up to which this state has used the levels of jumps, or 0. It orders the
-    /// states of different clusters. A jump of only the indices shows in the index alone.
-    pub(super) fn level_ms(&self) -> u64 {
-        if Jump::is_below_all_levels(self.index) {
-            return self.jumped_ms;
-        }
-        self.jumped_ms.max(Jump::time_ms_above(self.index))
+    fn level_ms(&self) -> u64 {
+        UsersMark::of(self).level_ms
+    }
+}
+
+impl UsersMark {
+    /// Returns the mark of the state with these `facts`.
+    #[must_use]
+    pub fn of(facts: &Facts) -> Self {
+        Self::new(facts.index, facts.jumped_ms, facts.revision, &facts.users)
     }
 }
 

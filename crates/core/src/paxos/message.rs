@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::backup::UsersReport;
 use crate::kv::Quota;
+use crate::paxos::old_users::UsersReport;
 use crate::types::{
     AcceptorId, Ballot, Batch, BatchDigest, CommandId, Epoch, EpochId, FileRecord, FormatVersion,
     Index, LearnerId, NodeId, ProposerId, Role, SessionId, Slot, StorageId,

@@ -42,6 +42,7 @@ mod least;
 pub mod log_file;
 pub mod machines;
 pub mod message;
+pub(crate) mod old_users;
 pub mod pre_vote;
 pub mod proposer;
 mod recall;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::catch_up::EntriesReply;
 use super::state::State;
 use super::{Arrived, Effect, Learner, RepairAction};
-use crate::backup::{ComparedUsers, UsersMark};
 use crate::kv::Store;
 use crate::paxos::log_file::{
     Condition, LogStart, Search, StateStream, StoredEntry, Transfer, Unpacked,
 };
 use crate::paxos::message::{Accepted, Repair, SnapshotPart};
+use crate::paxos::old_users::{ComparedUsers, UsersMark};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Instant, LearnerId, Slot};
 

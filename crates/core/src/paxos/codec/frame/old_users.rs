@@ -2,8 +2,8 @@
 
 use prost::Message;
 
-use crate::backup::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::message::ToProposer;
+use crate::paxos::old_users::{ComparedUsers, UsersMark, UsersReport};
 use crate::types::{EpochDigest, Revision};
 
 /// A [`UsersReport`], or the message `Joins` if it is empty.

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use super::{CommonState, Member};
-use crate::backup::{ComparedUsers, Facts, UsersMark, UsersReport};
 use crate::kv::Store;
 use crate::paxos::epochs::{self, EpochDiscovery};
 use crate::paxos::event::Event;
@@ -19,6 +18,7 @@ use crate::paxos::learner::notices::Notices;
 use crate::paxos::learner::replica::{self, Applied, Replica};
 use crate::paxos::learner::tally::Chosen;
 use crate::paxos::message::{Accepted, Identity, Outbound, ToLearner, ToProposer};
+use crate::paxos::old_users::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{
@@ -71,7 +71,7 @@ impl Joining {
     /// Records which users the restore of this learner has taken into account.
     pub(crate) fn set_compared_users(&mut self, compared: ComparedUsers) {
         let Some(backup) = &self.backup else { return };
-        let own = UsersMark::of(&Facts::of(backup.replica.state_machine()));
+        let own = UsersMark::of_state(backup.replica.state_machine());
         self.users = Some(UsersReport::Restored { epoch: backup.epoch.digest(), own, compared });
     }
 

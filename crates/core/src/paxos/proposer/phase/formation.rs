@@ -21,10 +21,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Transition;
-use crate::backup::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::epochs::{EpochDiscovery, epoch_request};
 use crate::paxos::event::Event;
 use crate::paxos::message::{Identity, Outbound, RejectReason, ToAcceptor};
+use crate::paxos::old_users::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::proposer::shared::Shared;
 use crate::paxos::proposer::{Effect, ProposerConfig, ProposerSettings};
 use crate::paxos::state_machine::Jump;

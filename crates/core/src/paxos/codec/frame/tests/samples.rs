@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::backup::{ComparedUsers, UsersMark, UsersReport};
 use crate::kv;
 use crate::paxos::log_file::StoredEntry;
 use crate::paxos::message::{
@@ -16,6 +15,7 @@ use crate::paxos::message::{
     Reading, Refusal, RejectReason, Repair, SnapshotPart, Space, Subject, Submission, ToAcceptor,
     ToGateway, ToLearner, ToPreVoteResponder, ToProposer, ToRelay, Vote,
 };
+use crate::paxos::old_users::{ComparedUsers, UsersMark, UsersReport};
 use crate::paxos::state_machine::Outcome;
 use crate::types::machines::SealedTable;
 use crate::types::{

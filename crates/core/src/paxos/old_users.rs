@@ -5,15 +5,17 @@
 //! restored learner describes those that its restore has read. A proposer forms the cluster only if
 //! the restore has missed nothing (ADR 0082).
 
-use super::Facts;
+use super::state_machine::{Jump, StateMachine};
+use crate::kv::users::Table;
 use crate::types::planted::{Bug, planted};
-use crate::types::{EpochDigest, Revision};
+use crate::types::{EpochDigest, Index, Revision};
 
 /// Identifies the users of one state of a cluster, without their credentials. Later states have
 /// greater marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct UsersMark {
     /// The time up to which the state has used the levels of jumps, in milliseconds since 1970.
+    /// It orders the states of different clusters.
     pub level_ms: u64,
     /// The revision of the key-value store.
     pub revision: Revision,
@@ -54,20 +56,23 @@ pub enum UsersReport {
 }
 
 impl UsersMark {
-    /// Returns the mark of the state with these `facts`.
-    #[must_use]
-    pub fn of(facts: &Facts) -> Self {
-        Self {
-            level_ms: facts.level_ms(),
-            revision: facts.revision,
-            version: facts.users.version,
-            digest: facts.users.digest_of_contents(),
-        }
+    /// Returns the mark of a state whose last index is `index`, and whose last jump was at
+    /// `jumped_ms`.
+    pub(crate) fn new(index: Index, jumped_ms: u64, revision: Revision, users: &Table) -> Self {
+        // A jump of only the indices shows in the index alone.
+        let index_ms =
+            if Jump::is_below_all_levels(index) { 0 } else { Jump::time_ms_above(index) };
+        let level_ms = jumped_ms.max(index_ms);
+        Self { level_ms, revision, version: users.version, digest: users.digest_of_contents() }
+    }
+
+    pub(super) fn of_state(state: &StateMachine) -> Self {
+        Self::new(state.index(), state.jumped_ms, state.store().revision(), state.store().users())
     }
 
     /// Whether this state has users that may be later than those of `saved`. The revision alone
     /// does not tell, because a restore can keep the revisions of an older backup.
-    pub(super) fn may_be_after(&self, saved: &Self) -> bool {
+    pub(crate) fn may_be_after(&self, saved: &Self) -> bool {
         self.version > 0 && (self.revision >= saved.revision || self.level_ms > saved.level_ms)
     }
 }
