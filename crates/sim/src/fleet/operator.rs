@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use paxosd_core::paxos::machines::{CallRefusal, MemberCall, NewMachine, gets_key};
+use paxosd_core::paxos::machines::{
+    CallRefusal, LocalMemberTable, MemberCall, NewMachine, gets_key,
+};
 use paxosd_core::types::Epoch;
 use paxosd_core::types::machines::{Entry, Machine, MemberId, PeerAddress, SealedTable};
 use rand::RngExt;
@@ -197,10 +199,19 @@ impl Fleet {
                 && table(epoch).entries.iter().all(|it| it.former.is_none())
                 && matches!(acceptor, Some(Host::Acceptor(host)) if host.votes_in(epoch))
         };
+        // A machine that has not heard of a removal yet takes the matching file for an edit.
+        let awaits_removal = |member_table: &LocalMemberTable| {
+            member_table.edit().iter().any(|(number, line)| {
+                line.is_none() && self.expected.iter().all(|it| it.number != *number)
+            })
+        };
         let sleeps = computer.nodes.is_empty() && computer.starts_at.is_none();
         sleeps
             || computer.listed == self.expected
-                && computer.member_table.as_ref().is_some_and(|it| votes(it.epoch()))
+                && computer
+                    .member_table
+                    .as_ref()
+                    .is_some_and(|it| votes(it.epoch()) && !awaits_removal(it))
     }
 
     pub(super) fn read(&mut self) -> Epoch {
@@ -226,4 +237,12 @@ impl Fleet {
 
 pub(super) fn table(epoch: &Epoch) -> &SealedTable {
     epoch.machines.as_ref().expect("a call has made the table")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_check_waits_for_a_machine_that_has_not_heard_of_a_cancelled_replacement() {
+        super::run(520_959_153_208);
+    }
 }
