@@ -105,7 +105,7 @@ fn on_an_installed_machine_commands_find_the_installed_file() {
         ("health --name machine1", "healthy"),
         ("check", "ok: "),
         ("run", "add --name with one of machine1,"),
-        ("restore absent --name machine1", "cannot open absent"),
+        ("restore absent --name machine1", "data/learner1 is not empty"),
     ] {
         let printed = installed(line);
         assert!(printed.contains(says), "{line}: {printed}");
