@@ -57,7 +57,8 @@ struct Rollback {
     learner_delay: Duration,
     /// The roles to which that learner has no links at first.
     cut_from: &'static [Role],
-    /// Whether so much is written after the rollback that the learners which return need snapshots.
+    /// Whether the cluster deletes its old slots before the stopped learners return. They must then
+    /// catch up from a snapshot.
     needs_snapshots: bool,
 }
 
