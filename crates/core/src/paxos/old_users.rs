@@ -88,8 +88,10 @@ impl ComparedUsers {
             let is_earlier = (old.revision, old.version) < (read.revision, read.version);
             is_earlier && old.level_ms <= read.level_ms
         };
-        let has_lagged =
-            old.version <= own.version && self.marks.iter().chain([own]).any(is_behind);
+        // The restore keeps the saved table if a later one has the same contents.
+        let same = self.marks.iter().filter(|read| read.digest == own.digest);
+        let version = same.map(|read| read.version).fold(own.version, u64::max);
+        let has_lagged = old.version <= version && self.marks.iter().chain([own]).any(is_behind);
         let is_missed = old.may_be_after(own) && !is_known && !has_lagged;
         is_missed && !self.is_waived && !planted(Bug::FormWithOutdatedUsers)
     }
@@ -121,6 +123,11 @@ mod tests {
     #[test]
     fn a_revocation_counts_although_it_leads_back_to_earlier_users() {
         assert!(having_read(mark(5, 2, 20)).has_missed(&OWN, &mark(5, 4, 20)));
+    }
+
+    #[test]
+    fn a_user_who_was_added_and_revoked_after_the_backup_is_not_missed() {
+        assert!(!having_read(mark(9, 5, 30)).has_missed(&OWN, &mark(7, 4, 40)));
     }
 
     const fn mark(revision: u64, version: u64, digest: u64) -> UsersMark {
