@@ -10,6 +10,7 @@ use std::cmp::{Ordering, Reverse};
 use super::{Backup, ComparedUsers, UsersMark};
 use crate::kv::RAISE_MAX;
 use crate::kv::users::Table;
+use crate::paxos::old_users::level_ms;
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
 use crate::types::{Index, Revision};
@@ -165,7 +166,7 @@ impl Facts {
     }
 
     fn level_ms(&self) -> u64 {
-        UsersMark::of(self).level_ms
+        level_ms(self.index, self.jumped_ms)
     }
 }
 

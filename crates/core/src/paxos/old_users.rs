@@ -55,14 +55,21 @@ pub enum UsersReport {
     },
 }
 
+/// Returns [`UsersMark::level_ms`] for a state whose last index is `index`, and whose last jump was
+/// at `jumped_ms`. A jump of only the indices shows in the index alone.
+pub(crate) fn level_ms(index: Index, jumped_ms: u64) -> u64 {
+    if Jump::is_below_all_levels(index) {
+        jumped_ms
+    } else {
+        jumped_ms.max(Jump::time_ms_above(index))
+    }
+}
+
 impl UsersMark {
     /// Returns the mark of a state whose last index is `index`, and whose last jump was at
     /// `jumped_ms`.
     pub(crate) fn new(index: Index, jumped_ms: u64, revision: Revision, users: &Table) -> Self {
-        // A jump of only the indices shows in the index alone.
-        let index_ms =
-            if Jump::is_below_all_levels(index) { 0 } else { Jump::time_ms_above(index) };
-        let level_ms = jumped_ms.max(index_ms);
+        let level_ms = level_ms(index, jumped_ms);
         Self { level_ms, revision, version: users.version, digest: users.digest_of_contents() }
     }
 
