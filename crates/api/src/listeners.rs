@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use paxosd_config::{Config, NodeConfig, Url};
 use paxosd_core::types::Role;
 use paxosd_http::{Address, Listener};
-use paxosd_node::{Shared, listen_hosts};
+use paxosd_node::{Shared, listen_urls};
 use tracing::info;
 
 use super::files::Port;
@@ -43,17 +43,11 @@ pub(super) enum ListenerTarget {
 /// When a port cannot be opened, for example because another process uses it.
 pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
     let config = shared.config();
-    let hosts = listen_hosts(&config, &shared.me);
     let mut listeners = Vec::new();
-    for (destination, port, listen_urls) in ports_to_open(&config, &shared.me) {
-        let default_urls = port.filter(|_| listen_urls.is_empty()).into_iter().flat_map(|port| {
-            let is_https = config.callers_encrypt();
-            hosts.iter().map(move |&host| Url { is_https, host: host.to_owned(), port })
-        });
-        for url in Url::all_in(listen_urls).chain(default_urls).collect::<Vec<_>>() {
+    for (destination, port, listed) in ports_to_open(&config, &shared.me) {
+        for url in listen_urls(&config, Some(&shared.me), port, listed) {
             // As in etcd, 0.0.0.0 in a URL includes IPv6.
-            let is_wildcard =
-                if listen_urls.is_empty() { url.host == "::" } else { url.is_wildcard() };
+            let is_wildcard = if listed.is_empty() { url.host == "::" } else { url.is_wildcard() };
             let place = if is_wildcard {
                 BindAddress::Everywhere(url.port)
             } else {

@@ -65,7 +65,7 @@ pub use self::disk::Disk;
 pub use self::failure::Failure;
 pub use self::huge_pages::HugePages;
 pub use self::joining::StartOver;
-pub use self::own_host::{listen_hosts, own_alias, own_host};
+pub use self::own_host::{listen_urls, own_alias, own_host};
 pub use self::roles::Roles;
 pub use self::roles::proposer_status;
 pub use self::shared::Shared;

@@ -5,12 +5,30 @@ use std::net::{IpAddr, UdpSocket};
 use paxosd_config::{Config, NodeConfig, Url};
 use paxosd_http::Address;
 
+/// Returns the URLs at which one port of `node` listens: those that are `listed`, or else `port` on
+/// the default addresses, if there is such a port. Without a `node`, the default is all addresses.
+#[must_use]
+pub fn listen_urls(
+    config: &Config,
+    node: Option<&NodeConfig>,
+    port: Option<u16>,
+    listed: &[String],
+) -> Vec<Url> {
+    let Some(port) = port.filter(|_| listed.is_empty()) else {
+        return Url::all_in(listed).collect();
+    };
+    let url = |host: &str| Url { is_https: config.callers_encrypt(), host: host.to_owned(), port };
+    node.map_or_else(|| vec!["::"], |node| listen_hosts(config, node))
+        .into_iter()
+        .map(url)
+        .collect()
+}
+
 /// Returns the addresses on which `node` listens, where `::` means all of them.
 ///
 /// If its host is an IP address of this machine, these are that address and the loopback. Any other
 /// host may be a name or lead through NAT, and says nothing about the right interface.
-#[must_use]
-pub fn listen_hosts<'c>(config: &'c Config, node: &'c NodeConfig) -> Vec<&'c str> {
+fn listen_hosts<'c>(config: &'c Config, node: &'c NodeConfig) -> Vec<&'c str> {
     let is_local = |host: &&str| {
         host.parse::<IpAddr>()
             .is_ok_and(|ip| !ip.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok())

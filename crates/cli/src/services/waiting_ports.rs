@@ -15,7 +15,6 @@ use paxosd_http::access::SeparatePort;
 use paxosd_http::body::json as json_response;
 use paxosd_http::{self, Address, Body, Listener, Problem, Query, ServerLimits, Service, Tls};
 use paxosd_node::access::Access;
-use paxosd_node::listen_hosts;
 use paxosd_node::machines::joins::CALL_TIMEOUT;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -175,13 +174,7 @@ fn listen_urls(
     port: Option<u16>,
     listed: &[String],
 ) -> Vec<Url> {
-    let client = config.named(&own.node_name(Role::Client));
-    let hosts = client.map_or_else(|| vec!["::"], |node| listen_hosts(config, node));
-    let Some(port) = port.filter(|_| listed.is_empty()) else {
-        return Url::all_in(listed).collect();
-    };
-    let is_https = config.callers_encrypt();
-    hosts.into_iter().map(|host| Url { is_https, host: host.to_owned(), port }).collect()
+    paxosd_node::listen_urls(config, config.named(&own.node_name(Role::Client)), port, listed)
 }
 
 async fn bind_listen_url(url: Url) -> Result<Listener, paxosd_http::BindError> {
