@@ -28,7 +28,8 @@ def browser() -> Iterator[Browser]:
     assert program, "chromium is missing (Debian: apt-get install chromium)"
     with sync_playwright() as playwright:
         # Root may not use the sandbox; the pages are our own.
-        chromium = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
+        args = ["--no-sandbox", "--host-resolver-rules=MAP site.example 127.0.0.1"]
+        chromium = playwright.chromium.launch(executable_path=program, args=args)
         yield chromium
         chromium.close()
 

@@ -126,3 +126,17 @@ def test_another_origin_cannot_show_the_page_in_a_frame(
     with page.expect_console_message(lambda message: "frame-ancestors" in message.text):
         page.set_content(f'<iframe src="{store.url}page/keys.html#key=target"></iframe>')
     expect(page.frame_locator("iframe").locator("#key-edit")).to_have_count(0)
+
+
+@pytest.mark.parametrize("store", ["no tokens"], indirect=True)
+def test_a_website_whose_name_resolves_to_the_node_gets_nothing(page: Page, store: Store) -> None:
+    before = store.entry("target")
+    # A health check stands in for the page that the website served before its name changed.
+    page.goto(store.url.replace("127.0.0.1", "site.example") + "livez")
+    disguised = """async (method) => {
+        const headers = { "User-Agent": "node", "Accept-Language": method === "GET" ? "" : "*" };
+        const how = { method, headers, referrerPolicy: "no-referrer" };
+        return (await fetch("/keys/target", how)).status;
+    }"""
+    assert [page.evaluate(disguised, it) for it in ["GET", "HEAD", "DELETE"]] == [403] * 3
+    assert store.entry("target") == before

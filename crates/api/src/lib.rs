@@ -44,6 +44,7 @@ mod manual;
 mod misdirected;
 mod openapi;
 mod options;
+mod own_names;
 pub mod page;
 mod password_login;
 mod ports;
@@ -69,6 +70,7 @@ use paxosd_node::{Roles, Shared};
 use self::admin::LiveCluster;
 pub use self::listeners::{Listeners, bind};
 pub use self::machine::OtherRoles;
+pub use self::own_names::check_host_name;
 pub use self::ports::start;
 
 /// The parts of a running node, from which [`start`] builds its services.

@@ -14,8 +14,8 @@ use paxosd_etcd::{Rpc, route_of};
 use paxosd_http::access::{Admission, ListedWebsite, SeparatePort};
 use paxosd_http::body::{pretty, within_budget};
 use paxosd_http::{
-    Body, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query, Router,
-    ServerLimits, Service, Tls, serve_fairly,
+    Body, Caller, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query,
+    Router, ServerLimits, Service, Tls, serve_fairly,
 };
 use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
@@ -29,6 +29,7 @@ use super::cors::ListedOrigin;
 use super::files::Port;
 use super::listeners::{BindAddress, ListenerTarget, Listeners};
 use super::machine::{MachinePort, NodeServices, OtherRoles, PortAudience};
+use super::own_names::check_host_name;
 use super::password_login::BasicCredentials;
 use super::response::{HttpResult, status_for_metrics};
 use super::routes::{ADMINISTER, Endpoint, MONITOR_ROUTES, RouteTarget, api_routes, build_router};
@@ -327,6 +328,11 @@ impl PortService {
             }
             Err(denial) => return (Err(denial.into()), None),
         };
+        if admission.caller == Caller::Anybody
+            && let Err(problem) = self.check_anonymous_call(needs, &request)
+        {
+            return (Err(problem), None);
+        }
         // The caller is known now, so count the connection against that caller's share of the
         // port's connection limit.
         if let Some(claim) = request.extensions().get::<Claim>()
@@ -369,6 +375,25 @@ impl PortService {
         };
         audited.end(&self.shared.access, uri, &result);
         (result, Some(admission))
+    }
+
+    /// Refuses a request without credentials that a page of another website has sent by DNS
+    /// rebinding.
+    ///
+    /// Health probes are exempt, because some load balancers pose as browsers. So are the other
+    /// open routes if the cluster requires credentials, so that a page can log in under any name.
+    fn check_anonymous_call(
+        &self,
+        needs: Needs,
+        request: &Request<Incoming>,
+    ) -> Result<(), Problem> {
+        let shared = &self.shared;
+        check_host_name(request, &shared.config(), Some(&shared.me)).or_else(|problem| {
+            let guard = shared.access.guard();
+            let is_probe = needs == Needs::Nothing && request.method().is_safe();
+            let needs_credentials = guard.is_on() || guard.are_users_enabled();
+            if is_probe || needs.is_open() && needs_credentials { Ok(()) } else { Err(problem) }
+        })
     }
 
     /// Handles a request that the client node has passed on from its own port. This port still

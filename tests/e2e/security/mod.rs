@@ -2,6 +2,7 @@
 
 pub(crate) mod credentials;
 mod defaults;
+mod exposure;
 pub(crate) mod permissions;
 mod rollout;
 mod tls;

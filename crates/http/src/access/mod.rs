@@ -30,7 +30,7 @@ use subtle::{Choice, ConstantTimeEq as _};
 
 pub use self::admission::{Admission, out_of_scope};
 pub use self::credentials::SeparatePort;
-pub use self::cross_site::ListedWebsite;
+pub use self::cross_site::{ListedWebsite, website_name};
 pub use self::denial::Denial;
 pub use self::denial::user_hashes_forbidden_error;
 pub use self::guard::{Guard, UnlistedPermissions};

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
-use paxosd_api::page;
+use paxosd_api::{check_host_name, page};
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Role;
@@ -184,9 +184,10 @@ impl Service for PageServer {
 }
 
 impl PageServer {
-    /// Checks the caller's token if the nodes require tokens. The token files are read for each
-    /// request, so that a change takes effect here as soon as in the nodes.
+    /// Checks the host name, and the caller's token if the nodes require tokens. The token files
+    /// are read for each request, so that a change takes effect here as soon as in the nodes.
     fn authorize(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
+        check_host_name(request, &self.config, None)?;
         let found = access::read(&self.config, None).map_err(|why| {
             Problem::unavailable("The tokens cannot be read", RETRY_AFTER).detail(why)
         })?;
@@ -277,12 +278,8 @@ impl PageServer {
 fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let host = text(HOST);
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    // Check `Host` against DNS rebinding, in which an attacker's domain resolves to the loopback
-    // address.
-    let is_local = ["127.0.0.1", "localhost", "[::1]"].contains(&name);
     let is_own = text(ORIGIN) == format!("http://{host}");
-    if !is_local || !is_own || !headers.contains_key(CONTENT_TYPE) {
+    if !is_own || !headers.contains_key(CONTENT_TYPE) {
         return Err(Problem::forbidden("Only for the page of `paxosd dev`")
             .detail("the request does not come from the page at this address")
             .hint(
@@ -319,6 +316,8 @@ mod tests {
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, JSON);
         headers.insert(ORIGIN, origin.parse().unwrap());
+        // The name of the website resolves to the page's address.
+        headers.insert(HOST, origin.trim_start_matches("http://").parse().unwrap());
         headers.insert(IDEMPOTENCY_KEY_HEADER, "order-1".parse().unwrap());
         anonymous_client(Tls::default())
             .call(page, path, request, Duration::from_secs(10))
@@ -403,13 +402,12 @@ mod tests {
             ("127.0.0.1:8000", "http://127.0.0.1:8000", json, 200),
             ("localhost:8000", "http://localhost:8000", json, 200),
             ("[::1]:8000", "http://[::1]:8000", json, 200),
-            // A foreign origin, a body that is not JSON, DNS rebinding, and no origin.
+            // A foreign origin, a body that is not JSON, and no origin.
             ("127.0.0.1:8000", "http://example.com", json, 403),
             ("127.0.0.1:8000", "http://127.0.0.1:9000", json, 403),
             ("127.0.0.1:8000", "null", json, 403),
             ("127.0.0.1:8000", "http://127.0.0.1:8000", "text/plain", 415),
             ("127.0.0.1:8000", "http://127.0.0.1:8000", "", 403),
-            ("example.com:8000", "http://example.com:8000", json, 403),
             ("127.0.0.1:8000", "", json, 403),
         ] {
             assert_eq!(status(host, origin, kind), expected, "{host} {origin} {kind}");
