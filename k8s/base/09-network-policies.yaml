@@ -57,7 +57,7 @@ spec:
     - ports:
         - port: api
 ---
-# The monitor port takes no write; it shows state and the newest values.
+# The monitor port takes no write; it shows state, but no stored values.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

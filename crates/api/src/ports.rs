@@ -19,6 +19,7 @@ use paxosd_http::{
 };
 use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
+use paxosd_survey::ServingPort;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
@@ -61,12 +62,12 @@ pub fn start(
         Role::Proposer => Some("propose"),
         Role::Acceptor | Role::Learner => None,
     };
-    let service = |cluster, router, write_path, other_roles| {
+    let service = |cluster, router, kind, other_roles| {
         let shared = shared.clone();
         let services = services.clone();
         Arc::new(OfCluster::new(
             cluster,
-            PortService { shared, services, router, write_path, other_roles },
+            PortService { shared, services, router, kind, other_roles },
         ))
     };
     let is_client = role == Role::Client;
@@ -74,13 +75,13 @@ pub fn start(
     let api = service(
         cluster.clone(),
         api_routes(role)?,
-        write_path,
+        ServingPort::Api { send: write_path },
         is_client.then(|| other_roles.clone()),
     );
     let monitor = service(
         cluster.ignoring_same_name_clusters(),
         build_router(MONITOR_ROUTES.iter())?,
-        None,
+        ServingPort::Monitor,
         None,
     );
     for ((listener, bind_address), url, destination) in listeners.0 {
@@ -191,9 +192,8 @@ pub(super) struct PortService {
     services: Arc<Services>,
     /// Maps a request's method and path to its handler and its required permissions.
     router: Router<RouteTarget>,
-    /// The URL path at which this port accepts appends to the list of values, or `None` if it
-    /// accepts none. The cluster's web page posts its values to this path.
-    write_path: Option<&'static str>,
+    /// Whether this is the API port or the monitor port.
+    kind: ServingPort,
     /// The other nodes of the process, which serve the routes that this node lacks. Set only on the
     /// API port of a client node.
     other_roles: Option<OtherRoles>,
@@ -352,7 +352,7 @@ impl PortService {
         let audited = AuditedCall::begin(route, &admission, &request, audits_writes);
         let meter =
             top::begin_forwarded_read(&self.shared, &audited.origin, endpoint, request.uri());
-        let call = self.services.call(endpoint, param, self.write_path, &admission, request);
+        let call = self.services.call(endpoint, param, self.kind, &admission, request);
         let mut result = tokio::select! {
             biased;
             result = Origin::within(Some(audited.origin.clone()), call) => result,

@@ -14,6 +14,7 @@ use paxosd_http::link::InboundLinks;
 use paxosd_node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
 use paxosd_node::inbox::Inboxes;
 use paxosd_node::{Settings, Shared, Streams};
+use paxosd_survey::ServingPort;
 
 use super::admin::{AdminService, ArchiveService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
@@ -144,8 +145,8 @@ impl Services {
         expect_role_service(self.etcd.as_deref())
     }
 
-    /// Calls the handler of `endpoint`. `param` is the route's path parameter, and `write_path` is
-    /// the path at which the request's port accepts values, if it has one.
+    /// Calls the handler of `endpoint`. `param` is the route's path parameter, and `port` is the
+    /// port at which the request has arrived.
     ///
     /// Each handler's future gets its own box. A single future for all handlers would be as large
     /// as the largest, and every request would pay for copying it. For the frequent calls, `boxed`
@@ -155,7 +156,7 @@ impl Services {
         &'a self,
         endpoint: Endpoint,
         param: &'a str,
-        write_path: Option<&'static str>,
+        port: ServingPort,
         admission: &'a Admission,
         mut request: Request<Incoming>,
     ) -> Pin<Box<dyn Future<Output = HttpResult> + Send + 'a>> {
@@ -167,15 +168,15 @@ impl Services {
             Endpoint::Metrics => {
                 Box::pin(async move { Ok(self.admin.metrics(request.headers()).await) })
             }
-            Endpoint::ViewLogs => Box::pin(async move { self.admin.view_logs(&request).await }),
-            Endpoint::Cluster => Box::pin(async move {
-                admin::cluster(&self.cluster_surveys, write_path, &request).await
-            }),
-            Endpoint::ClusterEvents => Box::pin(ready(Ok(admin::cluster_events(
-                &self.cluster_surveys,
-                write_path,
-                &request,
-            )))),
+            Endpoint::ViewLogs => {
+                Box::pin(async move { self.admin.view_logs(port, &request).await })
+            }
+            Endpoint::Cluster => {
+                Box::pin(async move { admin::cluster(&self.cluster_surveys, port, &request).await })
+            }
+            Endpoint::ClusterEvents => {
+                Box::pin(ready(Ok(admin::cluster_events(&self.cluster_surveys, port, &request))))
+            }
             Endpoint::Page => Box::pin(ready(Ok(page::index_for(scope)))),
             Endpoint::PageFile => Box::pin(ready(page::file(param))),
             Endpoint::OpenApi => {

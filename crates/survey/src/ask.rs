@@ -281,6 +281,18 @@ async fn request_view_logs(
     })
 }
 
+/// Requests the newest values of the learner whose API is at `address` and the path `prefix`.
+/// Returns `None` if the learner sends none.
+pub async fn fetch_newest_values(
+    client: &HttpClient,
+    address: &Address,
+    prefix: &str,
+) -> Option<Vec<Value>> {
+    let path = format!("{prefix}/view-logs?limit=0&brief=true&typed=true");
+    let reply = client.get(address, &path, NODE_RESPONSE_TIMEOUT).await.ok()?;
+    Some(NodeState::of(&reply).recent_values()).filter(|values| !values.is_empty())
+}
+
 /// Returns whether `reply` is a 503 whose JSON body has the field `why`, such as `starting`. A
 /// machine sends such a response on behalf of a node that does not serve yet.
 fn is_unavailable_because(reply: &Reply, why: &str) -> bool {

@@ -217,7 +217,8 @@ pub struct Value {
     pub index: u64,
     /// The slot in which the value was chosen.
     pub slot: u64,
-    /// The value's JSON, truncated to [`VALUE_CHARS_MAX`] characters.
+    /// The value's JSON, truncated to [`VALUE_CHARS_MAX`] characters. Empty if the value was
+    /// read at a monitor port.
     pub text: String,
     /// The length of the complete JSON, in bytes.
     pub bytes: usize,
@@ -237,6 +238,11 @@ impl Value {
     #[must_use]
     pub fn cut(json: &str) -> (String, usize) {
         (json.chars().take(VALUE_CHARS_MAX).collect(), json.len())
+    }
+
+    /// Returns this value as a monitor port shows it.
+    pub(super) fn without_text(&self) -> Self {
+        Self { text: String::new(), ..self.clone() }
     }
 }
 
@@ -271,6 +277,14 @@ pub struct Finding {
 }
 
 impl Cluster {
+    /// If the report has only the sizes of the newest values, returns the learner that can supply
+    /// their texts.
+    #[must_use]
+    pub fn learner_with_missing_texts(&self) -> Option<&Node> {
+        let ahead = self.with_role(Role::Learner).max_by_key(|node| node.delivered_index);
+        ahead.filter(|_| self.values.iter().any(|value| value.text.is_empty()))
+    }
+
     /// Returns the number of healthy nodes.
     #[must_use]
     pub fn healthy(&self) -> usize {

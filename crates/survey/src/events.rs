@@ -109,6 +109,15 @@ struct NodeEvents {
 }
 
 impl EventLine {
+    /// Replaces the text of a delivery that has changed keys, because it names one of them.
+    fn remove_keys(&mut self) {
+        if let Some(revision) = self.revision {
+            let slot = self.slot.unwrap_or(0);
+            let index = self.index.unwrap_or(0);
+            self.text = format!("delivers slot {slot}, through index {index}, revision {revision}");
+        }
+    }
+
     /// Returns the event's slot, if this is one of the routine events of every slot, such as
     /// `accept` or `deliver`.
     fn slot_if_slot_event(&self) -> Option<u64> {
@@ -127,6 +136,8 @@ impl EventLine {
 #[derive(Debug)]
 pub(super) struct EventCollector {
     client: HttpClient,
+    /// Whether the events name the keys that a slot has changed.
+    shows_keys: bool,
     /// The polls in flight.
     polls: JoinSet<NodeEvents>,
     /// The nodes that have a poll in flight.
@@ -138,9 +149,10 @@ pub(super) struct EventCollector {
 }
 
 impl EventCollector {
-    pub(super) fn new(client: HttpClient) -> Self {
+    pub(super) fn new(client: HttpClient, shows_keys: bool) -> Self {
         Self {
             client,
+            shows_keys,
             polls: JoinSet::new(),
             nodes_being_polled: BTreeSet::new(),
             last_sequence_by_node: BTreeMap::new(),
@@ -198,12 +210,17 @@ impl EventCollector {
             let path = target.path(&format!("/view-logs?state=false&{sample}{newest}"));
             let client = self.client.clone();
             let from = target.clone();
+            let shows_keys = self.shows_keys;
             self.polls.spawn(async move {
-                let reply =
-                    client.get(&from.ask_at, &path, LONG_POLL_WAIT + NODE_RESPONSE_TIMEOUT).await;
-                let page = reply
+                let at = if shows_keys { from.address_with_values() } else { from.ask_at.clone() };
+                let reply = client.get(&at, &path, LONG_POLL_WAIT + NODE_RESPONSE_TIMEOUT).await;
+                let mut page = reply
                     .ok()
                     .and_then(|reply| serde_json::from_slice::<EventsPage>(&reply.body).ok());
+                // A machine is polled at its peer port, which does show keys.
+                if !shows_keys && let Some(page) = &mut page {
+                    page.events.iter_mut().for_each(EventLine::remove_keys);
+                }
                 NodeEvents { from, events: page.map(|page| page.events) }
             });
         }

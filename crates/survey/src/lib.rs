@@ -47,8 +47,7 @@ pub mod top;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use ask::health_problem;
-pub use ask::{LISTED_PEERS, ONLY_CLUSTER};
+pub use ask::{LISTED_PEERS, ONLY_CLUSTER, fetch_newest_values, health_problem};
 pub use brief::Brief;
 pub use cluster::Cluster;
 pub use controller::{ControllerReport, ControllerState};
@@ -57,7 +56,7 @@ pub use endpoints::unreachable_api_port;
 pub use findings::Kind;
 pub use findings::SLOW_SYNC_MS;
 pub use hosts::own_slow_lookups;
-pub use live::{Live, Source};
+pub use live::{Live, ServingPort, Source};
 pub use logins::{FailingLogins, Opening};
 pub use measured::{Histogram, Measured};
 pub use members::id_in;
@@ -155,6 +154,16 @@ impl Target {
     /// the configuration and gossip.
     const fn has_address(&self) -> bool {
         self.api.port != 0
+    }
+
+    /// Returns an address at which the node shows what is stored. For a learner with its own ports,
+    /// that is its API port, because `ask_at` is its monitor port.
+    fn address_with_values(&self) -> Address {
+        if self.role == Role::Learner && self.prefix.is_empty() {
+            Address::new(&self.ask_at.host, self.api.port)
+        } else {
+            self.ask_at.clone()
+        }
     }
 
     /// Returns `path` with the prefix of this node.

@@ -1,6 +1,6 @@
 //! Shares one survey per second, and one stream of events, among all callers of `/cluster`.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,14 +8,15 @@ use hyper::{Response, StatusCode};
 use parking_lot::Mutex;
 use paxosd_http::body::{BodySender, json_bytes, with_ok};
 use paxosd_http::{Body, HttpClient, sse};
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::cluster::Value;
 use super::events::EventCollector;
 use super::feed::EventFeed;
-use super::{Cluster, Plan, Surveyor, Target};
+use super::{Cluster, Plan, Surveyor, Target, fetch_newest_values};
 
 /// The shortest time between two surveys, each of which queries all nodes for their status.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +34,19 @@ pub trait Source: Send + Sync + 'static {
     fn plan(&self) -> impl Future<Output = Plan> + Send;
 }
 
+/// The kind of port at which a caller asks for the status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServingPort {
+    /// A port that shows stored values.
+    Api {
+        /// The URL path at which the port accepts new list values, if it does.
+        send: Option<&'static str>,
+    },
+    /// A monitor port, which shows neither stored values nor the names of keys and events. It may
+    /// be open to callers that must not reach the API.
+    Monitor,
+}
+
 /// One report on the cluster's status, with its JSON already serialized.
 #[derive(Debug)]
 pub(super) struct SurveySnapshot {
@@ -44,6 +58,11 @@ pub(super) struct SurveySnapshot {
     /// the URL path at which callers can append values. It depends on the port that serves the
     /// report, so each response adds it.
     json_without_send_field: String,
+    /// The report's complete JSON for monitor ports. It is built on first use.
+    json_without_values: OnceLock<String>,
+    /// The same report with the texts of its values, once a caller at an API port has asked for it.
+    /// `None` if no texts were missing, or if they could not be fetched.
+    completed: OnceCell<Option<Arc<Self>>>,
 }
 
 /// The end of the report's JSON if its last field, `send`, is null. That is the case on a port at
@@ -55,15 +74,27 @@ impl SurveySnapshot {
         let json = with_ok(true, &cluster);
         let json = String::from_utf8(json).unwrap_or_default();
         let json = json.strip_suffix(NULL_SEND_SUFFIX).unwrap_or(&json).to_owned();
-        Self { cluster, targets, json_without_send_field: json }
+        Self {
+            cluster,
+            targets,
+            json_without_send_field: json,
+            json_without_values: OnceLock::new(),
+            completed: OnceCell::new(),
+        }
     }
 
-    /// Returns the report's complete JSON. `send` is the path at which the responding port accepts
-    /// new list values, if any.
-    fn json_with_send_path(&self, send: Option<&str>) -> String {
-        match send {
-            Some(path) => format!("{}\"{path}\"}}", self.json_without_send_field),
-            None => format!("{}{NULL_SEND_SUFFIX}", self.json_without_send_field),
+    /// Returns the report's complete JSON, as `port` shows it.
+    fn json_for(&self, port: ServingPort) -> String {
+        let start = &self.json_without_send_field;
+        let without_values = || {
+            let values = self.cluster.values.iter().map(Value::without_text).collect();
+            let json = with_ok(true, &Cluster { values, ..self.cluster.clone() });
+            String::from_utf8(json).unwrap_or_default()
+        };
+        match port {
+            ServingPort::Api { send: Some(path) } => format!("{start}\"{path}\"}}"),
+            ServingPort::Api { send: None } => format!("{start}{NULL_SEND_SUFFIX}"),
+            ServingPort::Monitor => self.json_without_values.get_or_init(without_values).clone(),
         }
     }
 }
@@ -82,8 +113,12 @@ pub struct Live<S> {
     /// Queries the nodes, and caches the last report. The lock allows only one round of queries at
     /// a time.
     surveyor_and_last_survey: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
-    /// The event stream that all readers share, if it is running.
-    stream: Mutex<Weak<SharedEventStream>>,
+    /// The newest values that were fetched from the API port of a learner.
+    fetched_values: Mutex<Vec<Value>>,
+    /// The event stream that all readers at API ports share, if it is running.
+    api_stream: Mutex<Weak<SharedEventStream>>,
+    /// The same for the readers at monitor ports.
+    monitor_stream: Mutex<Weak<SharedEventStream>>,
     /// Cancelled when the node stops accepting requests.
     closing: CancellationToken,
     /// Tracks the background tasks that this service spawns.
@@ -93,6 +128,8 @@ pub struct Live<S> {
 /// A stream of events that all readers share.
 #[derive(Debug)]
 struct SharedEventStream {
+    /// Whether the stream is for API ports, and so shows values and the names of changed keys.
+    shows_values: bool,
     /// The newest protocol events, already formatted for the readers.
     feed: EventFeed,
     /// The newest report on the cluster's status, for the readers of the stream.
@@ -114,34 +151,34 @@ impl<S: Source> Live<S> {
             source,
             client,
             surveyor_and_last_survey,
-            stream: Mutex::default(),
+            fetched_values: Mutex::default(),
+            api_stream: Mutex::default(),
+            monitor_stream: Mutex::default(),
             closing,
             tracker,
         })
     }
 
     /// Returns the response to `GET /cluster`. With `fresh`, the nodes are queried after this call
-    /// began, so no older cached report is used. `send` is the path at which this port accepts new
-    /// list values.
-    pub async fn cluster(self: &Arc<Self>, fresh: bool, send: Option<&str>) -> Response<Body> {
-        match self.cached_or_new_survey(fresh.then(Instant::now)).await {
-            Some(survey) => json_bytes(StatusCode::OK, survey.json_with_send_path(send).into()),
-            None => shutting_down_response(),
+    /// began, so no older cached report is used.
+    pub async fn cluster(self: &Arc<Self>, fresh: bool, port: ServingPort) -> Response<Body> {
+        let Some(mut survey) = self.cached_or_new_survey(fresh.then(Instant::now)).await else {
+            return shutting_down_response();
+        };
+        if port != ServingPort::Monitor {
+            survey = self.with_texts(survey).await;
         }
+        json_bytes(StatusCode::OK, survey.json_for(port).into())
     }
 
     /// Returns the streaming response to `GET /cluster/events`. The stream continues after the
     /// event with the id `last`.
-    pub fn events(
-        self: &Arc<Self>,
-        last: Option<u64>,
-        send: Option<&'static str>,
-    ) -> Response<Body> {
+    pub fn events(self: &Arc<Self>, last: Option<u64>, port: ServingPort) -> Response<Body> {
         let (to, gone, body) = Body::channel(QUEUED_CHUNKS_PER_READER_MAX);
-        let stream = self.get_or_start_stream();
+        let stream = self.get_or_start_stream(port != ServingPort::Monitor);
         let closing = self.closing.clone();
         self.tracker.spawn(async move {
-            let reading = stream.serve(to, last.unwrap_or(0), send);
+            let reading = stream.serve(to, last.unwrap_or(0), port);
             closing.run_until_cancelled(gone.run_until_cancelled(reading)).await;
         });
         sse::stream(body)
@@ -182,13 +219,45 @@ impl<S: Source> Live<S> {
         self.closing.run_until_cancelled(survey).await?.ok()
     }
 
+    /// Returns `survey` with the texts of the newest values. It has only their sizes if its
+    /// learners were queried at their monitor ports. The texts are left out if the learner's API
+    /// port does not respond.
+    async fn with_texts(&self, survey: Arc<SurveySnapshot>) -> Arc<SurveySnapshot> {
+        let fetch = async || {
+            let values = self.values_with_texts(&survey).await?;
+            let cluster = Cluster { values, ..survey.cluster.clone() };
+            Some(Arc::new(SurveySnapshot::new(cluster, survey.targets.clone())))
+        };
+        let completed = survey.completed.get_or_init(fetch).await.clone();
+        completed.unwrap_or(survey)
+    }
+
+    /// Fetches the values whose texts `survey` lacks, unless they are those of the last fetch.
+    async fn values_with_texts(&self, survey: &SurveySnapshot) -> Option<Vec<Value>> {
+        let learner = survey.cluster.learner_with_missing_texts()?;
+        let known = self.fetched_values.lock().clone();
+        if known.iter().map(Value::without_text).eq(survey.cluster.values.iter().cloned()) {
+            return Some(known);
+        }
+        let target = survey.targets.iter().find(|target| target.id.get() == learner.id)?;
+        let address = target.address_with_values();
+        let values = fetch_newest_values(&self.client, &address, &target.prefix).await?;
+        self.fetched_values.lock().clone_from(&values);
+        Some(values)
+    }
+
+    const fn running_stream(&self, shows_values: bool) -> &Mutex<Weak<SharedEventStream>> {
+        if shows_values { &self.api_stream } else { &self.monitor_stream }
+    }
+
     /// Returns the running stream, or starts one.
-    fn get_or_start_stream(self: &Arc<Self>) -> Arc<SharedEventStream> {
-        let mut running = self.stream.lock();
+    fn get_or_start_stream(self: &Arc<Self>, shows_values: bool) -> Arc<SharedEventStream> {
+        let mut running = self.running_stream(shows_values).lock();
         if let Some(stream) = running.upgrade() {
             return stream;
         }
         let stream = Arc::new(SharedEventStream {
+            shows_values,
             feed: EventFeed::new(),
             newest_survey: watch::Sender::new(None),
         });
@@ -196,7 +265,7 @@ impl<S: Source> Live<S> {
         let live = Arc::clone(self);
         let task_stream = Arc::clone(&stream);
         self.tracker.spawn(async move {
-            let collector = EventCollector::new(live.client.clone());
+            let collector = EventCollector::new(live.client.clone(), shows_values);
             tokio::select! {
                 () = live.closing.cancelled() => {}
                 () = live.publish_surveys_while_read(&task_stream) => {}
@@ -214,7 +283,7 @@ impl<S: Source> Live<S> {
             let begun = Instant::now();
             {
                 // Hold the lock, so that no reader can join between the check and the shutdown.
-                let mut running = self.stream.lock();
+                let mut running = self.running_stream(stream.shows_values).lock();
                 // This task holds one reference to the stream, and each reader holds another. So a
                 // count above 1 means that there are readers.
                 if Arc::strong_count(stream) > 1 {
@@ -225,7 +294,10 @@ impl<S: Source> Live<S> {
                 }
             }
             if last_read == begun {
-                let Some(survey) = self.cached_or_new_survey(None).await else { return };
+                let Some(mut survey) = self.cached_or_new_survey(None).await else { return };
+                if stream.shows_values {
+                    survey = self.with_texts(survey).await;
+                }
                 stream.newest_survey.send_replace(Some(survey));
             }
             sleep_until(begun + SURVEY_INTERVAL).await;
@@ -236,7 +308,7 @@ impl<S: Source> Live<S> {
 impl SharedEventStream {
     /// Sends status reports and protocol events to one reader until its connection closes. `seen`
     /// is the id of the last event that the reader has. A slow reader misses events and reports.
-    async fn serve(&self, mut to: BodySender, mut seen: u64, send: Option<&'static str>) {
+    async fn serve(&self, mut to: BodySender, mut seen: u64, port: ServingPort) {
         let mut events = self.feed.subscribe();
         let mut surveys = self.newest_survey.subscribe();
         // Start by sending the status report and the events that already exist.
@@ -247,7 +319,7 @@ impl SharedEventStream {
                 biased;
                 Ok(()) = surveys.changed() => {
                     let survey = surveys.borrow_and_update().clone();
-                    survey.map(|survey| survey_event(&survey, send)).into_iter().collect()
+                    survey.map(|survey| survey_event(&survey, port)).into_iter().collect()
                 }
                 Ok(()) = events.changed() => {
                     let newest = *events.borrow_and_update();
@@ -267,8 +339,8 @@ impl SharedEventStream {
 }
 
 /// Formats a report on the cluster's status as a server-sent event.
-fn survey_event(survey: &SurveySnapshot, send: Option<&str>) -> Bytes {
-    format!("event: cluster\ndata: {}\n\n", survey.json_with_send_path(send)).into()
+fn survey_event(survey: &SurveySnapshot, port: ServingPort) -> Bytes {
+    format!("event: cluster\ndata: {}\n\n", survey.json_for(port)).into()
 }
 
 fn shutting_down_response() -> Response<Body> {
@@ -353,7 +425,7 @@ mod tests {
         let begun = Instant::now();
         let calls = (0..50).map(|_| {
             let live = live.clone();
-            tokio::spawn(async move { live.cluster(false, None).await.status() })
+            tokio::spawn(async move { live.cluster(false, ServingPort::Monitor).await.status() })
         });
         for call in calls.collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), StatusCode::OK);
@@ -361,7 +433,7 @@ mod tests {
         let surveys = node.0.load(Ordering::SeqCst);
         assert!((1..=1 + begun.elapsed().as_secs()).contains(&surveys), "{surveys}");
         // A fresh request must run a new survey.
-        live.cluster(true, None).await;
+        live.cluster(true, ServingPort::Monitor).await;
         assert!(node.0.load(Ordering::SeqCst) > surveys);
         closing.cancel();
     }
@@ -369,9 +441,9 @@ mod tests {
     #[tokio::test]
     async fn a_reader_gets_the_state_and_the_events_though_another_one_is_slow() {
         let (_node, live, closing) = start().await;
-        let slow = live.events(None, None);
+        let slow = live.events(None, ServingPort::Api { send: None });
         for _ in 0..2 {
-            let body = live.events(None, Some("send")).into_body();
+            let body = live.events(None, ServingPort::Api { send: Some("send") }).into_body();
             let event = r#"data: {"node":"acceptor1","node_id":4,"role":"acceptor","seq":1,"#;
             read_until(
                 body,

@@ -16,7 +16,8 @@ const LEARNERS: [&str; 2] = ["learner1", "learner2"];
 /// What an acceptor must never forget.
 fn memory(cluster: &Cluster, acceptor: &str) -> [Value; 4] {
     let state = cluster.poll(&format!("{acceptor} shows its state"), || {
-        cluster.view_logs(acceptor).filter(|state| state["voting"] == true)
+        let state = cluster.node_caller(acceptor).get("/view-logs").ok()?.json;
+        (state["voting"] == true).then_some(state)
     });
     ["highest_promised_number", "durable_slot", "trimmed_slot", "accepted_proposal"]
         .map(|field| state[field].clone())

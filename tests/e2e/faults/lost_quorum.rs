@@ -37,7 +37,7 @@ fn without_a_quorum_writes_end_as_unknown_or_refused_and_then_go_on_by_themselve
         .collect();
     let mut in_flight: Vec<(Caller, String, String)> = Vec::new();
     cluster.poll("acceptor1 has votes that the others lack", || {
-        let state = cluster.view_logs("acceptor1").unwrap();
+        let state = cluster.node_caller("acceptor1").get("/view-logs").unwrap().json;
         state["accepted_proposal"]["value"].to_string().contains("in flight").then_some(())
     });
     for acceptor in ["acceptor2", "acceptor3"] {

@@ -89,7 +89,8 @@ fn every_node_tells_on_both_ports_how_it_is() {
             assert_eq!(raw::get(port, "/view-logs").status, 200);
         }
         let state = cluster.poll("the leader is known to all", || {
-            cluster.view_logs(name).filter(|state| state["current_leader"].is_u64())
+            let state = raw::get(node.api_port, "/view-logs").json();
+            state["current_leader"].is_u64().then_some(state)
         });
         let fields: &[&str] = match name {
             "proposer1" => &PROPOSER_STATE,
@@ -104,10 +105,10 @@ fn every_node_tells_on_both_ports_how_it_is() {
         assert_eq!(state["role"], node.role.to_string());
         assert_eq!(state["known_nodes_count"], 10);
     }
-    let learner = cluster.view_logs("learner1").unwrap();
+    let learner = cluster.node_caller("learner1").get("/view-logs").unwrap().json;
     assert_eq!(learner["shared_data"], json!(["a"]));
     assert_eq!(learner["recent_learned_values"][0]["value"], "a");
-    let acceptor = cluster.view_logs("acceptor1").unwrap();
+    let acceptor = cluster.node_caller("acceptor1").get("/view-logs").unwrap().json;
     assert_eq!(acceptor["accepted_proposal"]["value"], "a");
     assert_eq!(acceptor["accepted_proposal"]["number"], acceptor["highest_promised_number"]);
 }

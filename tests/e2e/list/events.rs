@@ -88,7 +88,7 @@ fn each_route_shows_the_name_of_a_value_and_can_leave_named_values_out() {
     }
     assert_eq!(get(&cluster, "learner1", "/values/2")["key"], "guests/1");
     assert_eq!(get(&cluster, "learner1", "/values/1").get("key"), None);
-    let logs = cluster.view_logs("learner1").unwrap();
+    let logs = cluster.node_caller("learner1").get("/view-logs").unwrap().json;
     assert_eq!(logs["recent_learned_values"][1]["key"], "guests/1");
     assert_eq!(logs["shared_data_keys"], json!([{}, { "key": "guests/1" }, {}]));
     assert_eq!(cluster.client(1).stream("/watch?from=2", None).next_event().1["key"], "guests/1");

@@ -3,6 +3,7 @@
 use testkit::secured::without_tls;
 
 use crate::Cluster;
+use crate::keys::commands::ok;
 use crate::support::raw;
 
 #[test]
@@ -26,4 +27,51 @@ fn a_website_whose_name_resolves_to_a_node_can_neither_read_nor_write() {
         }
     }
     assert_eq!(status("GET /readyz", "site.example", browser), "200");
+}
+
+#[test]
+fn monitor_ports_of_machines_show_only_sizes() {
+    check_monitor_ports(&Cluster::start_with(|_| {}));
+}
+
+#[test]
+fn monitor_ports_of_single_nodes_show_only_sizes() {
+    check_monitor_ports(&Cluster::ten());
+}
+
+fn check_monitor_ports(cluster: &Cluster) {
+    cluster.wait_for_format();
+    ok(cluster, "keys put secret-key secret");
+    let event = r#"{"key":"secret-name","value":"secret-event"}"#;
+    assert_eq!(raw::post(cluster.node("client1").api_port, "/events", event).status, 200);
+    ok(cluster, "send secret-value");
+    cluster.poll("the API port shows the value", || {
+        let report = cluster.client(1).get("/cluster").unwrap().json;
+        (report["values"][1]["text"] == r#""secret-value""#).then_some(())
+    });
+    assert!(ok(cluster, "status -o json").contains("secret-value"));
+    assert!(ok(cluster, "logs").contains("writes secret-key"));
+
+    for node in ["proposer1", "acceptor1", "learner1", "client1"] {
+        let states = ["", "?brief=true", "?state=false"].map(|form| format!("/view-logs{form}"));
+        for path in states.iter().map(String::as_str).chain(["/cluster", "/metrics"]) {
+            let shown = cluster.monitor(node).text(path).unwrap();
+            assert!(shown.contains(['{', '#']) && !shown.contains("secret"), "{node}: {shown}");
+        }
+    }
+    let report = cluster.monitor("client1").get("/cluster").unwrap().json;
+    assert_eq!(report["values"][1]["bytes"], 14, "{report}");
+
+    for (node, path) in
+        [("learner1", "/view-logs?follow=true&since=0"), ("client1", "/cluster/events")]
+    {
+        let ports = [(cluster.node_caller(node), true), (cluster.monitor(node), false)];
+        for (port, shows_keys) in ports {
+            let shown = port.stream(path, None).text_until(|text| {
+                text.contains(", revision ") && (node == "learner1" || text.contains("can_write"))
+            });
+            assert_eq!(shown.contains("secret-key"), shows_keys, "{path}: {shown}");
+            assert!(shows_keys || !shown.contains("secret"), "{path}: {shown}");
+        }
+    }
 }

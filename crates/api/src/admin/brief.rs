@@ -22,14 +22,15 @@ use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
 use paxosd_node::proposer::{file, format};
 use paxosd_node::ring::{Entry, Sample};
-use paxosd_survey::Brief;
 use paxosd_survey::cluster::Value;
 use paxosd_survey::limits::Used;
+use paxosd_survey::{Brief, ServingPort};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::AdminService;
+use super::logs::event_line;
 use crate::request::millis_option;
 use crate::response::RawJsonFields;
 
@@ -58,7 +59,7 @@ const EVENT_BATCH_DELAY: Duration = Duration::from_millis(20);
 struct TruncatedValue {
     /// The position of the value in the list of values.
     index: u64,
-    /// The beginning of the value's text.
+    /// The beginning of the value's text. Empty at a monitor port.
     text: String,
     /// The length of the full value.
     bytes: usize,
@@ -68,8 +69,11 @@ struct TruncatedValue {
 }
 
 impl TruncatedValue {
-    fn of(value: &ValueAt) -> Self {
-        let (text, bytes) = Value::cut(&String::from_utf8_lossy(&value.value));
+    fn of(port: ServingPort, value: &ValueAt) -> Self {
+        let (text, bytes) = match port {
+            ServingPort::Api { .. } => Value::cut(&String::from_utf8_lossy(&value.value)),
+            ServingPort::Monitor => (String::new(), value.value.len()),
+        };
         Self { index: value.index.get(), text, bytes, origin: Origin::of(value) }
     }
 }
@@ -79,6 +83,7 @@ impl AdminService {
     /// (`?brief=true`). Returns `None` if the query requests neither form.
     pub(super) async fn short_logs_response(
         &self,
+        port: ServingPort,
         query: Query<'_>,
         since: Option<u64>,
         limit: Option<usize>,
@@ -89,7 +94,8 @@ impl AdminService {
             let brief = self.brief_status().await.ok_or_else(stopping)?;
             let mut state = RawJsonFields::of(json!(brief));
             if let Some(newest) = brief.delivered_index.map(Index::new) {
-                state = state.with("recent_learned_values", &self.truncated_values(newest).await);
+                let values = self.truncated_values(port, newest).await;
+                state = state.with("recent_learned_values", &values);
             }
             let mut credentials = self.shared.access.report();
             if let Some(fields) = credentials.as_object_mut() {
@@ -117,7 +123,7 @@ impl AdminService {
         let wait = Duration::from_millis(millis_option(query, "wait_ms")?.unwrap_or(0))
             .min(EVENT_WAIT_MAX);
         let events = self.wait_for_events(&wanted, wait).await;
-        let lines: Vec<_> = events.iter().map(Entry::line).collect();
+        let lines: Vec<_> = events.iter().map(|entry| event_line(port, entry)).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
         Ok(Some(json_response(StatusCode::OK, &body)))
     }
@@ -345,7 +351,7 @@ impl AdminService {
 
     /// Returns the most recent values, up to and including the index `newest`, shortened for
     /// display. The result is empty if the learner fails or is too slow.
-    async fn truncated_values(&self, newest: Index) -> Vec<TruncatedValue> {
+    async fn truncated_values(&self, port: ServingPort, newest: Index) -> Vec<TruncatedValue> {
         let Some(learner) = &self.roles.learner else { return Vec::new() };
         let count = u64::try_from(NEWEST_VALUES_SHOWN).unwrap_or(u64::MAX);
         let wanted = Wanted {
@@ -356,7 +362,7 @@ impl AdminService {
         };
         let values = timeout(NEWEST_VALUES_TIMEOUT, learner.newest(wanted)).await.ok().flatten();
         let values = values.and_then(Result::ok).unwrap_or_default();
-        values.iter().map(TruncatedValue::of).collect()
+        values.iter().map(|value| TruncatedValue::of(port, value)).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use paxosd_node::advertised::client_urls;
 use paxosd_node::clock::rfc3339;
 use paxosd_node::gossip::{Call, GossipHandle};
 use paxosd_node::{Shared, own_host};
-use paxosd_survey::{Live, Plan, Source, Target};
+use paxosd_survey::{Live, Plan, ServingPort, Source, Target};
 use tokio::time::sleep;
 
 use crate::response::HttpResult;
@@ -238,25 +238,23 @@ fn with_machine_ports(target: Target, config: &Config, me: &NodeConfig) -> Targe
     Target { api, ask_at, prefix: endpoint.prefix.to_owned(), ..target }
 }
 
-/// Handles `GET /cluster`: returns the newest status report on all nodes. `write_path` is the path
-/// at which the request's port accepts values, if it has one.
+/// Handles `GET /cluster`: returns the newest status report on all nodes.
 pub(crate) async fn cluster(
     live: &LiveCluster,
-    write_path: Option<&'static str>,
+    port: ServingPort,
     request: &Request<Incoming>,
 ) -> HttpResult {
     let fresh = Query::of(request.uri()).flag("fresh", false)?;
-    Ok(live.cluster(fresh, write_path).await)
+    Ok(live.cluster(fresh, port).await)
 }
 
 /// Handles `GET /cluster/events`: streams the status reports and the events of all nodes.
-/// `write_path` is the path at which the request's port accepts values, if it has one.
 pub(crate) fn cluster_events(
     live: &LiveCluster,
-    write_path: Option<&'static str>,
+    port: ServingPort,
     request: &Request<Incoming>,
 ) -> Response<Body> {
-    live.events(sse::last_event_id(request.headers()), write_path)
+    live.events(sse::last_event_id(request.headers()), port)
 }
 
 #[cfg(test)]

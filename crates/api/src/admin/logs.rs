@@ -5,7 +5,8 @@ use hyper::{Request, Response, StatusCode};
 use paxosd_http::body::json as json_response;
 use paxosd_http::{Body, Problem, Query, sse};
 use paxosd_node::client::problem::stopping;
-use paxosd_node::ring::Entry;
+use paxosd_node::ring::{Entry, EventLine};
+use paxosd_survey::ServingPort;
 use tokio::sync::mpsc;
 
 use super::AdminService;
@@ -21,7 +22,11 @@ const FOLLOWED_EVENTS_PER_BATCH: usize = 64;
 impl AdminService {
     /// Handles `GET /view-logs`: returns the state and a page of events, or with `?follow` a stream
     /// of events.
-    pub(crate) async fn view_logs(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn view_logs(
+        &self,
+        port: ServingPort,
+        request: &Request<Incoming>,
+    ) -> HttpResult {
         let query = Query::of(request.uri());
         let ring = &self.shared.ring;
         let since = query.parse("since")?.map(|since| ring.seen(since));
@@ -33,23 +38,23 @@ impl AdminService {
             }
             let last = sse::last_event_id(request.headers()).map(|last| ring.seen(last));
             let last = last.or(since);
-            return Ok(self.follow_events(last));
+            return Ok(self.follow_events(port, last));
         }
         if let Some(response) =
-            self.short_logs_response(query, since, query.parse("limit")?).await?
+            self.short_logs_response(port, query, since, query.parse("limit")?).await?
         {
             return Ok(response);
         }
-        let state = self.role_state().await.ok_or_else(stopping)?;
+        let state = self.role_state(port).await.ok_or_else(stopping)?;
         let events = since.map_or_else(|| ring.newest(limit), |since| ring.since(since, limit));
-        let lines: Vec<_> = events.iter().map(Entry::line).collect();
+        let lines: Vec<_> = events.iter().map(|entry| event_line(port, entry)).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
         Ok(json_response(StatusCode::OK, &body))
     }
 
     /// Streams the events after the sequence number `last` as server-sent events. Without `last`,
     /// the stream starts with the next new event.
-    fn follow_events(&self, last: Option<u64>) -> Response<Body> {
+    fn follow_events(&self, port: ServingPort, last: Option<u64>) -> Response<Body> {
         let (sender, events) = mpsc::channel(64);
         let shared = self.shared.clone();
         let mut newest = shared.ring.changes();
@@ -60,7 +65,7 @@ impl AdminService {
                 let has_more = page.len() == FOLLOWED_EVENTS_PER_BATCH;
                 for entry in page {
                     seen = entry.seq;
-                    let data = serde_json::to_string(&entry.line()).unwrap_or_default();
+                    let data = serde_json::to_string(&event_line(port, &entry)).unwrap_or_default();
                     let event = sse::Event { id: Some(entry.id), event: None, data };
                     if sender.send(event).await.is_err() {
                         return;
@@ -77,5 +82,13 @@ impl AdminService {
             }
         });
         sse::respond(events, &self.shared.closing)
+    }
+}
+
+/// Formats an event as `port` shows it.
+pub(super) fn event_line(port: ServingPort, entry: &Entry) -> EventLine {
+    match port {
+        ServingPort::Api { .. } => entry.line(),
+        ServingPort::Monitor => entry.line_without_keys(),
     }
 }

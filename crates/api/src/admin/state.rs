@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use paxosd_core::paxos::log_file::ValueAt;
-use paxosd_core::types::{AcceptorId, Ballot, NodeId, Role};
+use paxosd_core::types::{AcceptorId, Ballot, Batch, NodeId, Role};
 use paxosd_node::acceptor::AcceptorState;
 use paxosd_node::client::default_filter;
 use paxosd_node::gateway;
 use paxosd_node::learner::{KeyField, Wanted};
+use paxosd_survey::ServingPort;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -29,12 +30,33 @@ const SHOWN_VALUES_BYTES_MAX: usize = 256 << 10;
 /// How long a learner may take to find the values that it shows.
 const NEWEST_VALUES_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The values of a proposal in `/view-logs`.
+#[derive(Serialize)]
+struct ProposedValues {
+    /// The values. Null if there are none, and at a monitor port.
+    value: Option<Box<RawValue>>,
+    /// At a monitor port, the size of the values' JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
+}
+
+impl ProposedValues {
+    fn of(port: ServingPort, batch: Option<&Batch>) -> Self {
+        let value = batch.and_then(render_values);
+        match port {
+            ServingPort::Api { .. } => Self { value, bytes: None },
+            ServingPort::Monitor => Self { value: None, bytes: value.map(|it| it.get().len()) },
+        }
+    }
+}
+
 /// An acceptor's newest accepted proposal in `/view-logs`. Both fields are null if there is none.
 #[derive(Serialize)]
 struct AcceptedProposalBody {
     /// The proposal number of the vote's ballot.
     number: Option<u64>,
-    value: Option<Box<RawValue>>,
+    #[serde(flatten)]
+    values: ProposedValues,
 }
 
 /// The proposal in flight, as `/view-logs` shows it.
@@ -42,7 +64,8 @@ struct AcceptedProposalBody {
 struct InFlightProposalBody {
     /// The proposal number of the ballot, or `None` if no proposal is in flight.
     number: Option<u64>,
-    value: Option<Box<RawValue>>,
+    #[serde(flatten)]
+    values: ProposedValues,
     /// How many acceptors have accepted the proposal.
     accepted_count: usize,
     /// Whether a proposal is in flight.
@@ -51,16 +74,16 @@ struct InFlightProposalBody {
 
 impl AdminService {
     /// Returns the role's state for `/view-logs`, or `None` if the role's task does not respond.
-    pub(super) async fn role_state(&self) -> Option<RawJsonFields> {
+    pub(super) async fn role_state(&self, port: ServingPort) -> Option<RawJsonFields> {
         match self.shared.me.role {
-            Role::Proposer => self.proposer_state().await,
-            Role::Acceptor => self.acceptor_state(),
-            Role::Learner => self.learner_state().await,
-            Role::Client => self.client_state().await,
+            Role::Proposer => self.proposer_state(port).await,
+            Role::Acceptor => self.acceptor_state(port),
+            Role::Learner => self.learner_state(port).await,
+            Role::Client => self.client_state(port).await,
         }
     }
 
-    async fn proposer_state(&self) -> Option<RawJsonFields> {
+    async fn proposer_state(&self, port: ServingPort) -> Option<RawJsonFields> {
         let status = self.roles.proposer_status().await?;
         let directory = self.shared.peers.directory();
         let learners = directory.borrow().with_role(Role::Learner).count();
@@ -99,14 +122,14 @@ impl AdminService {
         }));
         let proposal = InFlightProposalBody {
             number: current.map(|current| current.ballot.proposal_number()),
-            value: current.and_then(|current| render_values(&current.batch)),
+            values: ProposedValues::of(port, current.map(|current| &current.batch)),
             accepted_count: current.map_or(0, |current| current.votes),
             waiting_for_response: current.is_some(),
         };
         Some(state.with("current_proposal", &proposal))
     }
 
-    fn acceptor_state(&self) -> Option<RawJsonFields> {
+    fn acceptor_state(&self, port: ServingPort) -> Option<RawJsonFields> {
         let status = self.roles.acceptor.as_ref()?.status();
         let directory = self.shared.peers.directory();
         let learners = directory.borrow().with_role(Role::Learner).count();
@@ -132,24 +155,18 @@ impl AdminService {
         }));
         let accepted = AcceptedProposalBody {
             number: newest.map(|vote| vote.ballot.proposal_number()),
-            value: newest.and_then(|vote| render_values(&vote.batch)),
+            values: ProposedValues::of(port, newest.map(|vote| &vote.batch)),
         };
         Some(state.with("accepted_proposal", &accepted))
     }
 
-    async fn learner_state(&self) -> Option<RawJsonFields> {
+    async fn learner_state(&self, port: ServingPort) -> Option<RawJsonFields> {
         let status = self.roles.learner_status().await?;
         // A learner that has a fault cannot return its newest values, so show none. The rest of its
         // state explains the fault.
         let newest = self.newest_values().await.unwrap_or_default();
         let older = newest.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
-        let recent: Vec<_> = newest.iter().skip(older).map(ValueBody::of).collect();
-        // These values are shown without their details, so they are filtered as in `/read`.
-        let filter = default_filter(&self.shared);
-        let shown = || newest.iter().filter(|value| !filter.omits(&value.value));
-        let values: Vec<_> = shown().filter_map(raw_json).collect();
-        let keys: Vec<_> = shown().map(|value| KeyField::split(&value.value).0).collect();
-        let omitted = newest.len() - keys.len();
+        let recent = newest.iter().skip(older).map(ValueBody::of);
         let learner = self.roles.learner.as_ref()?;
         let fault = learner.fault.borrow().clone();
         let directory = self.shared.peers.directory();
@@ -174,17 +191,32 @@ impl AdminService {
             "epoch": status.epoch.map(|epoch| epoch.to_string()),
             "not_serving_because": fault,
         }));
+        if port == ServingPort::Monitor {
+            let sizes: Vec<_> = recent.map(ValueBody::with_size_only).collect();
+            return Some(state.with("recent_learned_values", &sizes));
+        }
+        let recent: Vec<_> = recent.collect();
+        // These values are shown without their details, so they are filtered as in `/read`.
+        let filter = default_filter(&self.shared);
+        let shown = || newest.iter().filter(|value| !filter.omits(&value.value));
+        let values: Vec<_> = shown().filter_map(raw_json).collect();
+        let keys: Vec<_> = shown().map(|value| KeyField::split(&value.value).0).collect();
+        let omitted = newest.len() - keys.len();
         let state = state.with("recent_learned_values", &recent).with("shared_data", &values);
         let state = if omitted > 0 { state.with("shared_data_omitted", &omitted) } else { state };
         let has_names = keys.iter().any(KeyField::is_present);
         Some(if has_names { state.with("shared_data_keys", &keys) } else { state })
     }
 
-    async fn client_state(&self) -> Option<RawJsonFields> {
+    async fn client_state(&self, port: ServingPort) -> Option<RawJsonFields> {
         let status = self.roles.gateway_status().await?;
         let responses = gateway::responses(&self.shared);
         let older = responses.len().saturating_sub(ENTRIES_SHOWN_IN_DETAIL);
-        let recent: Vec<_> = responses.iter().skip(older).map(ResponseBody::of).collect();
+        let recent = responses.iter().skip(older).map(ResponseBody::of);
+        let recent: Vec<_> = match port {
+            ServingPort::Api { .. } => recent.collect(),
+            ServingPort::Monitor => recent.map(ResponseBody::with_size_only).collect(),
+        };
         let directory = self.shared.peers.directory();
         let proposers = directory.borrow().with_role(Role::Proposer).count();
         let leader = status.gateway.leader.map(|ballot| ballot.proposer.node().get());

@@ -32,6 +32,9 @@ pub(crate) struct ResponseBody<'a> {
     #[serde(flatten)]
     key: KeyField,
     value: Option<&'a RawValue>,
+    /// The size of the value's JSON, if the value itself is not shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
     /// When the learner delivered the value. From format version 10 on, a value that this node has
     /// reloaded after a restart has the time at which the leader proposed it instead.
     learned_at: String,
@@ -51,11 +54,18 @@ impl<'a> ResponseBody<'a> {
             proposal_number: response.proposal_number,
             key,
             value: serde_json::from_slice(json).ok(),
+            bytes: None,
             learned_at: date_time(response.learned_at_ms),
             received_at: date_time(response.received_at_ms),
             index: response.index.get(),
             request_id: response.request.to_string(),
         }
+    }
+
+    /// Replaces the value and its name by the value's size.
+    pub(crate) fn with_size_only(self) -> Self {
+        let bytes = self.value.map(|value| value.get().len());
+        Self { key: KeyField::default(), value: None, bytes, ..self }
     }
 }
 

@@ -158,6 +158,9 @@ pub(crate) struct ValueBody<'a> {
     key: KeyField,
     /// The value, or `None` if it is not valid JSON.
     value: Option<&'a RawValue>,
+    /// The size of the value's JSON, if the value itself is not shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
     /// The metadata of the value, which says how it was written.
     #[serde(flatten)]
     origin: Origin,
@@ -167,7 +170,19 @@ impl<'a> ValueBody<'a> {
     /// Describes a value in its stored form.
     pub(crate) fn of(value: &'a ValueAt) -> Self {
         let (key, _) = KeyField::split(&value.value);
-        Self { index: value.index.get(), key, value: raw_json(value), origin: Origin::of(value) }
+        Self {
+            index: value.index.get(),
+            key,
+            value: raw_json(value),
+            bytes: None,
+            origin: Origin::of(value),
+        }
+    }
+
+    /// Replaces the value and its name by the value's size.
+    pub(crate) fn with_size_only(self) -> Self {
+        let bytes = self.value.map(|value| value.get().len());
+        Self { key: KeyField::default(), value: None, bytes, ..self }
     }
 }
 

@@ -4,7 +4,7 @@ import { button, byId, element, keep, setText, visible } from "./dom.js";
 import { leaderOf } from "./history.js";
 import { told } from "./news.js";
 import * as sheet from "./sheet.js";
-import { clock, count, known, names, say } from "./words.js";
+import { bytes, clock, count, known, names, say } from "./words.js";
 
 const SHOWN = 24;
 
@@ -105,6 +105,7 @@ function describe(slot, replay) {
     });
     again.dataset.key = "again";
     const values = (current.values ?? []).filter((value) => value.slot === slot.number);
+    const texts = values.map((value) => visible(value.text) || bytes(value.bytes));
     const voters = [...slot.votes.keys()].sort();
     const leader = slot.leader ?? (slot.ballot === null ? null : String(leaderOf(slot.ballot)));
     return {
@@ -112,7 +113,7 @@ function describe(slot, replay) {
         facts: [
             [say("slot_index"), slot.isChosen ? known(slot.index) : say("open")],
             [say("slot_revision"), slot.revision === null ? null : count(slot.revision)],
-            [say("slot_value"), values.map((value) => visible(value.text)).join("\n") || null],
+            [say("slot_value"), texts.join("\n") || null],
             [
                 say("slot_ballot"),
                 leader && say("slot_ballot_note", { ballot: slot.ballot, leader }),

@@ -38,7 +38,8 @@ export function show(cluster) {
     form.hidden = path === null;
     const values = [...(cluster.values ?? [])].reverse();
     byId("values-none").hidden = values.length > 0;
-    keep(byId("values"), values, (value) => `${value.index} ${value.request_id}`, makeValue, updateValue);
+    const identity = (value) => `${value.index} ${value.request_id} ${value.text === ""}`;
+    keep(byId("values"), values, identity, makeValue, updateValue);
     if (path === "send" && !cluster.controls) showNames();
 }
 
@@ -110,5 +111,7 @@ function makeValue(value) {
 function updateValue(row, value) {
     setText(row.querySelector(".index"), count(value.index));
     const size = row.querySelector(".size");
-    if (size) setText(size, say("value_cut", { size: bytes(value.bytes) }));
+    // A monitor port sends only the size.
+    const whole = bytes(value.bytes);
+    if (size) setText(size, value.text === "" ? whole : say("value_cut", { size: whole }));
 }

@@ -116,6 +116,16 @@ impl Entry {
         }
     }
 
+    /// Like [`Self::line`], but the text names no key of the store.
+    #[must_use]
+    pub fn line_without_keys(&self) -> EventLine {
+        let mut line = self.line();
+        if let (Content::Protocol(event, _), Some(revision)) = (&self.content, line.revision) {
+            line.text = format!("{}, revision {revision}", event.describe(&self.names));
+        }
+        line
+    }
+
     /// Describes `event` for people. For the delivery of a slot, `written` adds the changed keys.
     fn text(&self, event: &Event, written: Option<&SlotWrites>) -> String {
         let described = event.describe(&self.names);

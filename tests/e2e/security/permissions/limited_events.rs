@@ -44,7 +44,7 @@ fn a_reader_gets_the_events_of_a_guest_only_if_it_asks_for_all() {
     assert_eq!(printed.stdout, b"1\t\"plain\"\n3\t\"guests/own\"\n");
     assert!(String::from_utf8_lossy(&printed.stderr).contains("--filter all"), "{printed:?}");
     assert_eq!(ok(&cluster, "read --filter all").lines().count(), 4);
-    let logs = cluster.view_logs("learner1").unwrap();
+    let logs = cluster.node_caller("learner1").get("/view-logs").unwrap().json;
     assert_eq!(logs["shared_data"], json!(["plain", "guests/own"]));
 
     let shows_two = |cluster: &Cluster| {

@@ -6,7 +6,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Request, StatusCode};
 use paxosd_client::internal::Problem;
 use paxosd_config::Env;
-use paxosd_http::{Body, HttpClient, sse};
+use paxosd_core::types::Role;
+use paxosd_http::{Body, ClientError, HttpClient, sse};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -85,6 +86,9 @@ struct EventSource {
     name: String,
     /// The node's monitor port, which serves `/view-logs`.
     monitor: Endpoint,
+    /// The API port of a learner that has its own ports. It is tried first, because the events at
+    /// the monitor port name no keys.
+    learner_api: Option<Endpoint>,
 }
 
 /// The position of the last event printed for a node, from which a new stream continues.
@@ -113,6 +117,8 @@ pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
         http: nodes.client.clone(),
         name: node.name.clone(),
         monitor: node.monitor.clone(),
+        learner_api: (node.role == Role::Learner && node.api.address != node.monitor.address)
+            .then(|| node.api.clone()),
     };
     let sources: Vec<EventSource> =
         selected_nodes(&nodes, &args.names)?.into_iter().map(source).collect();
@@ -318,11 +324,30 @@ impl EventCursor {
 }
 
 impl EventSource {
+    /// Runs `call` with the API port of a learner. Runs it with the monitor port if the node has
+    /// another role, or if its API port cannot be reached.
+    async fn call_best_port<'s, T: Send, F: Future<Output = Result<T, ClientError>> + Send>(
+        &'s self,
+        call: impl Fn(&'s Endpoint) -> F + Send,
+    ) -> Result<T, ClientError> {
+        if let Some(api) = &self.learner_api {
+            match call(api).await {
+                Err(error) if error.is_certainly_not_sent() => {}
+                result => return result,
+            }
+        }
+        call(&self.monitor).await
+    }
+
     /// Requests one page of `/view-logs` with the parameters `query`.
     async fn fetch_event_page(&self, query: &str) -> PageResult {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
-        let path = self.monitor.prefixed_path(&format!("/view-logs?{query}"));
-        let reply = self.http.get(&self.monitor.address, &path, RESPONSE_START_TIMEOUT).await;
+        let reply = self
+            .call_best_port(|port| async move {
+                let path = port.prefixed_path(&format!("/view-logs?{query}"));
+                self.http.get(&port.address, &path, RESPONSE_START_TIMEOUT).await
+            })
+            .await;
         let reply =
             reply.map_err(|error| failed(describe_transport_error(Some(&self.name), &error)))?;
         if !reply.status.is_success() {
@@ -399,11 +424,12 @@ impl EventSource {
     }
 
     async fn request_event_stream(&self, cursor: Option<&EventCursor>) -> Result<Body, String> {
-        let path =
-            format!("/view-logs?follow=true&since={}", cursor.map_or(0, |cursor| cursor.seq));
-        let request = Request::new(Full::default());
-        let path = self.monitor.prefixed_path(&path);
-        let response = self.http.proxy(&self.monitor.address, &path, request, STREAM_LIFETIME_MAX);
+        let since = cursor.map_or(0, |cursor| cursor.seq);
+        let response = self.call_best_port(|port| async move {
+            let path = port.prefixed_path(&format!("/view-logs?follow=true&since={since}"));
+            let request = Request::new(Full::default());
+            self.http.proxy(&port.address, &path, request, STREAM_LIFETIME_MAX).await
+        });
         let response = timeout(RESPONSE_START_TIMEOUT, response).await;
         let response = response.map_err(|_| format!("{} does not answer", self.name))?;
         let response =

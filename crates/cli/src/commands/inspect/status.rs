@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxosd_config::Env;
 use paxosd_survey::capacity::size;
 use paxosd_survey::cluster::Node;
-use paxosd_survey::{Brief, Cluster};
+use paxosd_survey::{Brief, Cluster, fetch_newest_values};
 
 use crate::args::{StatusArgs, StatusFormat};
 use crate::connect::nodes::Nodes;
@@ -49,6 +49,7 @@ pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             if let Some(leader) = &mut cluster.leader {
                 leader.proposal_number = None;
             }
+            add_texts_of_values(&nodes, &mut cluster).await;
             let json = serde_json::to_string(&cluster).map_err(|error| {
                 Failure::new(Exit::Error, format!("cannot encode the document: {error}"))
             })?;
@@ -84,6 +85,17 @@ async fn describe_leader_round_trips(nodes: &Nodes, cluster: &Cluster) -> Option
     });
     let line = format!("Round trips from the leader: {}.", shown.collect::<Vec<_>>().join(", "));
     times.values().any(|us| *us >= 1000).then(|| output::printable(&line).into_owned())
+}
+
+/// Reads the newest values at the API port of a learner, if `cluster` comes from a monitor port and
+/// so has only their sizes.
+async fn add_texts_of_values(nodes: &Nodes, cluster: &mut Cluster) {
+    let learner = cluster.learner_with_missing_texts();
+    let learner = learner.and_then(|learner| nodes.by_name_or_id(&learner.name).ok());
+    let Some(api) = learner.map(|learner| &learner.api) else { return };
+    if let Some(values) = fetch_newest_values(&nodes.client, &api.address, &api.prefix).await {
+        cluster.values = values;
+    }
 }
 
 /// Asks the node `name` for the facts that the cluster's report does not have.

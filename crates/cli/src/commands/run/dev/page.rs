@@ -21,7 +21,7 @@ use paxosd_http::{
 };
 use paxosd_node::access;
 use paxosd_node::clock::rfc3339;
-use paxosd_survey::{Live, Plan, Source};
+use paxosd_survey::{Live, Plan, ServingPort, Source};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -37,6 +37,9 @@ const EXTRA_WAIT_AFTER_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The retry delay that a 503 response suggests.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The page shows stored values, and accepts new ones.
+const PAGE_PORT: ServingPort = ServingPort::Api { send: Some("send") };
 
 /// The limits of the page's server.
 const SERVER_LIMITS: ServerLimits = ServerLimits {
@@ -169,7 +172,7 @@ impl Service for PageServer {
                     Handler::Cluster => self.handle_get_cluster(&request).await,
                     Handler::Events => {
                         let last = sse::last_event_id(request.headers());
-                        Ok(self.live_cluster_state.events(last, Some("send")))
+                        Ok(self.live_cluster_state.events(last, PAGE_PORT))
                     }
                     Handler::NodeCommand => {
                         self.handle_node_command(request.headers(), param("name"), param("order"))
@@ -199,7 +202,7 @@ impl PageServer {
         request: &Request<Incoming>,
     ) -> Result<Response<Body>, Problem> {
         let fresh = Query::of(request.uri()).flag("fresh", false)?;
-        Ok(self.live_cluster_state.cluster(fresh, Some("send")).await)
+        Ok(self.live_cluster_state.cluster(fresh, PAGE_PORT).await)
     }
 
     /// Kills, pauses, resumes, stops or starts a node.
