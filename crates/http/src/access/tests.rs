@@ -218,12 +218,15 @@ fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
     let both = [ServerAuth, ClientAuth];
     assert!(is_node(&nodes, &usual, &both) && is_node(&nodes, &usual, &[]));
     assert!(is_node(&nodes, &["client1", "machine1", "127.0.0.1"], &[]));
+    assert!(is_node(&nodes, &["extra", crate::tls::NODE_MARK, "localhost", "127.0.0.1"], &both));
     assert!(!is_node(&nodes, &usual, &[ClientAuth]));
     assert!(!is_node(&callers, &usual, &both));
     assert!(!is_node(&callers, &["client1", "machine1", "127.0.0.1"], &both));
     for names in [
         &["myapp"][..],
         &["myapp", "localhost"],
+        &["myapp", "localhost", "127.0.0.1"],
+        &["client1.example", "*.paxosd.invalid", "machine1", "localhost", "127.0.0.1"],
         &["myapp", "machine1", "127.0.0.1"],
         &["localhost", "127.0.0.1"],
         &["client1", "127.0.0.1"],

@@ -22,6 +22,10 @@ use super::{TlsError, decode_certificates};
 
 const LOCALHOST: &str = "localhost";
 
+/// A DNS name that marks a certificate as a node's, whatever the node is called. The domain
+/// `invalid` is reserved, so no server has this name.
+pub const NODE_MARK: &str = "node.paxosd.invalid";
+
 /// A certificate chain, with the properties of its leaf that access control needs.
 #[derive(Clone)]
 pub struct Certificate {
@@ -32,9 +36,8 @@ pub struct Certificate {
     /// Whether the extended key usage allows server authentication. A caller's certificate need not
     /// allow it.
     allows_server_auth: bool,
-    /// Whether the certificate is valid for `localhost`, 127.0.0.1 and another DNS name, as the
-    /// manual requires for every node.
-    has_standard_node_names: bool,
+    /// Whether the certificate is valid for `localhost` and 127.0.0.1.
+    has_loopback_names: bool,
     /// Whether only the callers' CA, and not the nodes' CA, has issued the certificate.
     pub(super) is_from_callers_ca: bool,
     /// When the certificate expires.
@@ -132,10 +135,9 @@ impl Certificate {
         });
         let names: Vec<String> = names.collect();
         let is_localhost = |name: &String| name.eq_ignore_ascii_case(LOCALHOST);
-        let has_standard_node_names = alternative_names
+        let has_loopback_names = alternative_names
             .contains(&GeneralName::IPAddress(&Ipv4Addr::LOCALHOST.octets()))
-            && names.iter().any(is_localhost)
-            && !names.iter().all(is_localhost);
+            && names.iter().any(is_localhost);
         let key_usage = parsed.extended_key_usage().map_err(|error| damaged(error.to_string()))?;
         let ends = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
         Ok(Self {
@@ -143,7 +145,7 @@ impl Certificate {
             common_name: common_name(&parsed).unwrap_or_default().into(),
             allows_server_auth: key_usage
                 .is_none_or(|key_usage| key_usage.value.any || key_usage.value.server_auth),
-            has_standard_node_names,
+            has_loopback_names,
             is_from_callers_ca: false,
             ends: SystemTime::UNIX_EPOCH + Duration::from_secs(ends),
             chain: chain.to_vec(),
@@ -172,25 +174,26 @@ impl Certificate {
 
     /// Returns whether the certificate identifies a node.
     ///
-    /// A node that the configuration lists is identified by its name and its hosts in `listed`. The
-    /// name and host of any other node are unknown. So a certificate also qualifies if it has
-    /// `localhost`, 127.0.0.1 and any further name (ADR 0039).
+    /// The certificate of a node in `listed` has that node's name, and either its hosts or the
+    /// loopback names. The certificate of any other node has the loopback names, and either a name
+    /// such as `acceptor4` or the [`NODE_MARK`] (ADR 0039).
     #[must_use]
     pub fn has_names_of_a_node(&self, listed: &[ListedNode]) -> bool {
         let belongs_to = |node: &ListedNode| {
-            self.is_of(&node.name) && node.hosts.iter().all(|host| self.is_valid_for(host))
+            self.is_of(&node.name)
+                && (self.has_loopback_names
+                    || node.hosts.iter().all(|host| self.is_valid_for(host)))
         };
-        self.is_of_a_node() && (self.has_standard_node_names || listed.iter().any(belongs_to))
+        let names_any_node = || self.machine_node_names().next().is_some() || self.is_of(NODE_MARK);
+        self.has_loopback_names && names_any_node() || listed.iter().any(belongs_to)
     }
 
     /// Returns the certificate's DNS names that consist of a role and a number, such as
     /// `acceptor3`. A machine that runs several roles names its nodes in this way. Returns no names
     /// unless the certificate could belong to a node.
     pub(crate) fn machine_node_names(&self) -> impl Iterator<Item = &str> {
-        self.names.iter().map(String::as_str).filter(|name| {
-            let role = name.trim_end_matches(|character: char| character.is_ascii_digit());
-            self.is_of_a_node() && role != *name && role.parse::<Role>().is_ok()
-        })
+        let names = self.names.iter().map(String::as_str);
+        names.filter(|name| self.is_of_a_node() && is_role_and_number(name))
     }
 
     /// Returns the common name of the subject, or an empty string. If there are several, the last
@@ -277,6 +280,13 @@ impl PartialEq for Issuers {
 }
 
 impl Eq for Issuers {}
+
+/// Returns whether `name` consists of a role and a number, such as `acceptor3`.
+#[must_use]
+pub fn is_role_and_number(name: &str) -> bool {
+    let role = name.trim_end_matches(|character: char| character.is_ascii_digit());
+    role != name && role.parse::<Role>().is_ok()
+}
 
 /// Parses the CAs in the PEM `texts` into a root store.
 pub(super) fn parse_root_store(texts: &[&str]) -> Result<RootCertStore, TlsError> {

@@ -38,7 +38,9 @@ use tracing::{debug, warn};
 
 pub use self::certificate::descends_from;
 use self::certificate::parse_root_store;
-pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
+pub use self::certificate::{
+    AllowedPeers, Certificate, Issuers, ListedNode, NODE_MARK, is_role_and_number,
+};
 pub use self::current::{Outdated, Tls};
 pub use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};

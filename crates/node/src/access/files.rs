@@ -7,7 +7,7 @@ use std::sync::Arc;
 use paxosd_config::{Config, Encoding, NodeConfig};
 use paxosd_http::access::{NodeKeys, SecretsError, Tokens, UnlistedPermissions, Users};
 use paxosd_http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
-use paxosd_http::tls::{AllowedPeers, ListedNode, Pem, TlsError};
+use paxosd_http::tls::{AllowedPeers, ListedNode, NODE_MARK, Pem, TlsError};
 use paxosd_http::{Certificates, Guard, TlsMode};
 
 use super::{Credentials, callers};
@@ -411,8 +411,11 @@ fn parse_and_check(
             return Err(TlsError::Refused(format!("is that of {}", other.name)));
         }
         if listed.is_none() && !certificates.own().is_some_and(|own| own.has_names_of_a_node(&[])) {
-            let why = "needs a name, localhost and 127.0.0.1, because the node is not listed";
-            return Err(TlsError::Refused(why.to_owned()));
+            return Err(TlsError::Refused(format!(
+                "needs localhost, 127.0.0.1, and either a name such as {}9 or the name \
+                 {NODE_MARK}, because the node is not listed",
+                node.role
+            )));
         }
     }
     Ok(certificates)

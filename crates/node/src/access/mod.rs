@@ -12,6 +12,7 @@ mod callers;
 mod failures;
 mod files;
 mod inspection;
+mod leaving;
 mod openings;
 mod passwords;
 mod users;
@@ -307,6 +308,7 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             Ok(Ok(mut found)) => {
                 audit_token_changes(in_use.tokens.as_ref(), found.guard.tokens.as_ref());
                 found.guard.unlisted = unlisted;
+                found.guard.nodes.extend(leaving::leaving_members(shared, &in_use.nodes));
                 last_error = None;
                 logged_error = None;
                 if shared.access.replace_credentials(found) {

@@ -29,7 +29,7 @@ fn a_certificate_for_another_program_makes_no_node_and_nothing_works_without_tls
         issue(&dir, &name, &[&name, "localhost", "127.0.0.1"]);
     }
     issue(&dir, "myapp", &["myapp"]);
-    issue(&dir, "web", &["web", "127.0.0.1"]);
+    issue(&dir, "web", &["web", "localhost", "127.0.0.1"]);
     issue(&dir, "unlisted", &["client9", "localhost", "127.0.0.1"]);
     start_together(&mut cluster);
     for (owner, expected) in

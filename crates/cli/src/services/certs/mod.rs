@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use paxosd_config::{Config, TlsMode};
 use paxosd_http::tls::pem::{Content, alternative_names};
+use paxosd_http::tls::{NODE_MARK, is_role_and_number};
 use paxosd_node::access::NamedFile;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
@@ -182,6 +183,10 @@ pub(crate) fn issue_node_certificates(
     for CertificateSubject { name, machine_node_names: nodes, hosts: own, inherited_hosts } in nodes
     {
         let mut names = vec![*name];
+        // Without the mark, other nodes would know such a name only while their files list it.
+        if nodes.is_empty() && !is_role_and_number(name) {
+            names.push(NODE_MARK);
+        }
         let more =
             nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK_HOSTS);
         for more in more.chain(inherited_hosts.iter().chain(hosts).map(String::as_str)) {
@@ -260,6 +265,11 @@ mod tests {
         (joined.name, joined.host) = ("acceptor2".to_owned(), "localhost".to_owned());
         let refused = read(&config, Some(&joined)).unwrap_err();
         assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
+        let extra = ["extra".to_owned()];
+        let subjects = certificate_subjects(&config, &extra);
+        issue_node_certificates(dir.path(), &config, &subjects, 1, &[]).unwrap();
+        "extra".clone_into(&mut joined.name);
+        read(&config, Some(&joined)).unwrap();
         let host = ["client1".to_owned()];
         let refused = issue_node_certificates(
             dir.path(),
