@@ -168,6 +168,11 @@ fn renewed_certificates_keep_the_hosts_of_the_option_but_not_a_former_address() 
     fs::write(dir.join("ca.key"), signer.key().serialize_pem()).unwrap();
     let (_, said) = renew("new", &[]);
     assert!(said.contains("warning: the CA certificate \"CN=root\" expires in 40 days"), "{said}");
+    let [ca, own] = ["ca.crt", "client1.crt"].map(|file| {
+        let text = fs::read_to_string(dir.join(file)).unwrap();
+        paxosd::http::tls::Expiry::of(&text, "").unwrap().at_s
+    });
+    assert_eq!(own, ca, "the certificate of a node lasts as long as its CA");
 }
 
 /// Writes a CA, and for each node a chain with an intermediate certificate, which it returns.

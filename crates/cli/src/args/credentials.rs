@@ -119,14 +119,14 @@ pub struct CertsArgs {
         conflicts_with_all = ["nodes", "hosts", "forget_hosts"]
     )]
     pub callers: Vec<String>,
-    /// For how many days the certificates are valid.
+    /// For how many days the certificates are valid. Default: as long as the CA for nodes, and 365
+    /// for callers.
     #[arg(
         long,
         value_name = "N",
-        default_value_t = 365,
         value_parser = InUnit(Unit::Days, clap::value_parser!(u32).range(1..=3650))
     )]
-    pub days: u32,
+    pub days: Option<u32>,
     /// More names and addresses at which callers reach the nodes, such as that of a load balancer.
     /// A renewed certificate keeps its earlier hosts, and a new node gets the hosts that most other
     /// nodes have.

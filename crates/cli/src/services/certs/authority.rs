@@ -1,7 +1,7 @@
 //! The CA in a directory, and the certificates that it signs.
 
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use paxosd_http::tls::pem::Content;
 use rcgen::{
@@ -16,20 +16,31 @@ use super::{CA_FILE, CA_KEY_FILE, CA_VALIDITY_DAYS, DAY, read_pem_file};
 use crate::output::exit::{Exit, Failure};
 use crate::services::files::{create_private_dir, ignore_secrets_in_git, write_private_file};
 
-/// Writes a new key and a certificate with the common name `name`.
+/// A CA that can sign certificates.
+#[derive(Debug)]
+pub(crate) struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// When the CA's certificate expires.
+    ends: SystemTime,
+}
+
+/// Writes a new key and a certificate with the common name `name`. The certificate is valid for
+/// `days` days, or else as long as `ca`.
 pub(super) fn issue_certificate(
     dir: &Path,
     name: &str,
     mut params: CertificateParams,
-    days: u32,
-    ca: &Issuer<'_, KeyPair>,
+    days: Option<u32>,
+    ca: &Authority,
 ) -> Result<(), Failure> {
     params.distinguished_name = distinguished_name(name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    set_validity(&mut params, days);
+    let now = SystemTime::now();
+    set_validity(&mut params, days.map_or(ca.ends.max(now), |days| now + DAY * days));
     let key = new_key()?;
-    let certificate = params.signed_by(&key, ca).map_err(|error| certificate_error(&error))?;
+    let certificate =
+        params.signed_by(&key, &ca.issuer).map_err(|error| certificate_error(&error))?;
     write_private_file(dir, &format!("{name}.key"), &key.serialize_pem())?;
     write_private_file(dir, &format!("{name}.crt"), &certificate.pem())
 }
@@ -40,10 +51,7 @@ pub(crate) fn has_ca_files(dir: &Path) -> bool {
 }
 
 /// Loads the CA in `dir`, after creating it if there is none.
-pub(crate) fn load_or_create_ca(
-    dir: &Path,
-    cluster: &str,
-) -> Result<Issuer<'static, KeyPair>, Failure> {
+pub(crate) fn load_or_create_ca(dir: &Path, cluster: &str) -> Result<Authority, Failure> {
     create_private_dir(dir)?;
     ignore_secrets_in_git(dir)?;
     if !has_ca_files(dir) {
@@ -51,7 +59,7 @@ pub(crate) fn load_or_create_ca(
         params.distinguished_name = distinguished_name(&format!("paxosd CA of {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        set_validity(&mut params, CA_VALIDITY_DAYS);
+        set_validity(&mut params, SystemTime::now() + DAY * CA_VALIDITY_DAYS);
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(|error| certificate_error(&error))?;
         write_private_file(dir, CA_KEY_FILE, &key.serialize_pem())?;
@@ -70,18 +78,22 @@ pub(crate) fn load_or_create_ca(
     let found = CertificateDer::pem_slice_iter(certificates.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
-    let is_of_key = |der: &&CertificateDer<'_>| {
-        parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
-            *certificate.public_key().subject_public_key.data == *key.public_key_raw()
-        })
-    };
-    let certificate = found.iter().find(is_of_key).ok_or_else(|| {
+    let of_key = found.iter().filter_map(|der| {
+        let (_, certificate) = parse_x509_certificate(der).ok()?;
+        let is_of_key = *certificate.public_key().subject_public_key.data == *key.public_key_raw();
+        is_of_key.then(|| (der, certificate.validity().not_after.timestamp()))
+    });
+    // A CA that was renewed with its old key has several certificates.
+    let (certificate, ends_s) = of_key.max_by_key(|(_, ends_s)| *ends_s).ok_or_else(|| {
         let message = format!("{CA_KEY_FILE} belongs to no certificate in {CA_FILE}");
         Failure::new(Exit::Refused, message)
             .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
             .append_hint("with a new directory, `paxosd certs DIR` makes a new CA")
     })?;
-    Issuer::from_ca_cert_der(certificate, key).map_err(|error| certificate_error(&error))
+    let issuer =
+        Issuer::from_ca_cert_der(certificate, key).map_err(|error| certificate_error(&error))?;
+    let ends = UNIX_EPOCH + Duration::from_secs(u64::try_from(ends_s).unwrap_or(0));
+    Ok(Authority { issuer, ends })
 }
 
 /// Generates a P-256 key. Every client supports this curve, and with TLS 1.2 some clients refuse
@@ -96,12 +108,10 @@ fn distinguished_name(name: &str) -> DistinguishedName {
     names
 }
 
-/// Makes a certificate valid for `days` days from now. It is backdated by one day, to allow for
-/// clock skew.
-fn set_validity(params: &mut CertificateParams, days: u32) {
-    let now = SystemTime::now();
-    params.not_before = (now - DAY).into();
-    params.not_after = (now + DAY * days).into();
+/// Makes a certificate valid until `ends`. It is backdated by one day, to allow for clock skew.
+fn set_validity(params: &mut CertificateParams, ends: SystemTime) {
+    params.not_before = (SystemTime::now() - DAY).into();
+    params.not_after = ends.into();
 }
 
 pub(super) fn certificate_error(error: &rcgen::Error) -> Failure {

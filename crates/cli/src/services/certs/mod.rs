@@ -41,7 +41,7 @@ pub(crate) fn issue_caller_certificates(
     callers.iter().try_for_each(|name| {
         let mut params = CertificateParams::default();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        issue_certificate(dir, name, params, days, &ca)
+        issue_certificate(dir, name, params, Some(days), &ca)
     })
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn issue_for_dev_cluster(
     dir: &Path,
     config: &Config,
 ) -> Result<paxosd_config::Tls, Failure> {
-    issue_node_certificates(dir, config, &certificate_subjects(config, &[]), 365, &[])?;
+    issue_node_certificates(dir, config, &certificate_subjects(config, &[]), None, &[])?;
     let file = |name: &str| dir.join(name).display().to_string();
     Ok(paxosd_config::Tls {
         // TLS is optional, so that commands without the CA's certificate still work.
@@ -107,7 +107,7 @@ pub(crate) fn issue_for_added_dev_nodes(dir: &Path, config: &Config) -> Result<(
     if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
         return Ok(());
     }
-    issue_node_certificates(dir, config, &added, 365, &[])
+    issue_node_certificates(dir, config, &added, None, &[])
 }
 
 /// Makes the certificates of `machines`, and a CA if there is none yet.
@@ -118,7 +118,7 @@ pub(crate) fn issue_for_machines(
 ) -> Result<(), Failure> {
     let mut machines = certificate_subjects(config, machines);
     let shared = inherit_extra_hosts(dir, config, &mut machines).join(", ");
-    issue_node_certificates(dir, config, &machines, 365, &[])?;
+    issue_node_certificates(dir, config, &machines, None, &[])?;
     if shared.is_empty() {
         return Ok(());
     }
@@ -165,13 +165,13 @@ pub(crate) fn certificate_subjects<'a>(
     }
 }
 
-/// Issues a certificate for each of `nodes`, valid for `days` days and also for `hosts`. Creates
-/// the CA if `dir` has none.
+/// Issues a certificate for each of `nodes`, which is also valid for `hosts`. It lasts for `days`
+/// days, or else as long as the CA. Creates the CA if `dir` has none.
 pub(crate) fn issue_node_certificates(
     dir: &Path,
     config: &Config,
     nodes: &[CertificateSubject<'_>],
-    days: u32,
+    days: Option<u32>,
     hosts: &[String],
 ) -> Result<(), Failure> {
     if nodes.iter().any(|node| node.name == "ca") {
@@ -244,7 +244,7 @@ mod tests {
         let found = read(&config, config.named("acceptor1")).unwrap().certificates.unwrap();
         let own = found.own().unwrap();
         assert!(own.is_of("acceptor1") && !own.is_of("acceptor2"), "{own}");
-        assert!((364 * DAY..=365 * DAY).contains(&own.left()), "{:?}", own.left());
+        assert!((3649 * DAY..=3650 * DAY).contains(&own.left()), "{:?}", own.left());
         let key = fs::metadata(dir.path().join("acceptor1.key")).unwrap();
         assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
         issue_for_dev_cluster(dir.path(), &config).unwrap();
@@ -252,8 +252,14 @@ mod tests {
         assert_ne!(read(&config, config.named("acceptor1")).unwrap().certificates.unwrap(), found);
         // A node that joins, and a host that is another node.
         let more = ["acceptor4".to_owned()];
-        issue_node_certificates(dir.path(), &config, &certificate_subjects(&config, &more), 1, &[])
-            .unwrap();
+        issue_node_certificates(
+            dir.path(),
+            &config,
+            &certificate_subjects(&config, &more),
+            None,
+            &[],
+        )
+        .unwrap();
         // While the configuration does not list the new node, the others know it only by its host.
         let mut joined = config.named("acceptor1").unwrap().clone();
         (joined.id, joined.name) = (NodeId::new(11).unwrap(), "acceptor4".to_owned());
@@ -267,7 +273,7 @@ mod tests {
         assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
         let extra = ["extra".to_owned()];
         let subjects = certificate_subjects(&config, &extra);
-        issue_node_certificates(dir.path(), &config, &subjects, 1, &[]).unwrap();
+        issue_node_certificates(dir.path(), &config, &subjects, None, &[]).unwrap();
         "extra".clone_into(&mut joined.name);
         read(&config, Some(&joined)).unwrap();
         let host = ["client1".to_owned()];
@@ -275,7 +281,7 @@ mod tests {
             dir.path(),
             &config,
             &certificate_subjects(&config, &more),
-            1,
+            None,
             &host,
         )
         .unwrap_err();
@@ -287,7 +293,7 @@ mod tests {
             &new,
             &config,
             &certificate_subjects(&config, &like_ca),
-            1,
+            None,
             &[],
         )
         .unwrap_err();

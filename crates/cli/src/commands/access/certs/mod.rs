@@ -29,6 +29,9 @@ use crate::services::certs::{
     read_pem_file,
 };
 
+/// For how many days the certificate of a caller is valid, unless `--days` is given.
+const CALLER_VALIDITY_DAYS: u32 = 365;
+
 /// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let directory = CertsDirectory::resolve(&args.dir)?;
@@ -71,7 +74,7 @@ pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     }
     let nodes = certificate_subjects(&config, &args.nodes);
     let first = args.callers.first().map(String::as_str).or_else(|| Some(nodes.first()?.name));
-    if let Some(warning) = first.and_then(|name| ca_expiry_warning(dir, name)) {
+    if let Some(warning) = first.and_then(|name| ca_expiry_warning(dir, name, args.days)) {
         output::print_to_stderr(&warning);
     }
     Ok(())
@@ -95,18 +98,22 @@ fn issue_for_nodes(
     let machines: Vec<_> = nodes.iter().filter_map(|it| config.machine(it.name)).collect();
     let owner = if machines.is_empty() { "node" } else { "machine" };
     let owners = count_with_noun(u64::try_from(nodes.len()).unwrap_or(u64::MAX), owner);
-    let mut lines = vec![format!(
-        "{} has new certificates for {owners}, valid for {days} days.",
-        dir.display()
-    )];
+    let lifetime =
+        days.map_or_else(|| format!("as long as {CA_FILE}"), |days| format!("for {days} days"));
+    let mut lines =
+        vec![format!("{} has new certificates for {owners}, valid {lifetime}.", dir.display())];
     if !kept.is_empty() {
         let kept = kept.join(", ");
         lines.push(format!("They keep the earlier hosts: {kept}. --forget-hosts drops them."));
     }
     if !callers.is_empty() {
+        let days = days.unwrap_or(CALLER_VALIDITY_DAYS);
         issue_caller_certificates(dir, config, callers, days)?;
         let callers = callers.join(", ");
-        lines.push(format!("Give these callers their new NAME.crt and NAME.key: {callers}."));
+        lines.push(format!(
+            "Give these callers their new NAME.crt and NAME.key, valid for {days} days: \
+             {callers}."
+        ));
     }
     lines.push(directory.copy_to_machine_dirs(&machines, ChangedFiles::All)?);
     Ok(lines.join("\n"))
@@ -115,7 +122,8 @@ fn issue_for_nodes(
 /// Issues certificates for the callers that `args` name. Returns the instructions for installing
 /// them.
 fn issue_for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
-    let CertsArgs { callers, days, .. } = args;
+    let callers = &args.callers;
+    let days = args.days.unwrap_or(CALLER_VALIDITY_DAYS);
     for name in callers {
         if !is_name(name) {
             let message = format!("`{name}` is not the name of a caller");
@@ -128,7 +136,7 @@ fn issue_for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<St
             return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
         }
     }
-    issue_caller_certificates(dir, config, callers, *days)?;
+    issue_caller_certificates(dir, config, callers, days)?;
     Ok(format!(
         "{} has new certificates for {}, valid for {days} days.\n\
          Give each caller its NAME.crt and NAME.key. The nodes need {CA_FILE} as \
@@ -163,16 +171,17 @@ fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
     }
 }
 
-/// Returns a warning if the CA expires before the new certificate of `name`, which would then stop
-/// working early.
-fn ca_expiry_warning(dir: &Path, name: &str) -> Option<String> {
+/// Returns a warning if the CA expires within `days`, or by default within a year. The new
+/// certificate of `name` would then stop working early.
+fn ca_expiry_warning(dir: &Path, name: &str, days: Option<u32>) -> Option<String> {
     let text = |file: &str| read_pem_file(dir, file, Content::Certificates).ok();
     let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
     let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
     // Do not warn about a CA that was just created. Such a CA already has the longest validity that
     // a certificate can get.
     let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
-    (left.unwrap_or_default() < DAY * (CA_VALIDITY_DAYS - 1)).then(|| {
+    let expected_days = days.unwrap_or(CALLER_VALIDITY_DAYS).min(CA_VALIDITY_DAYS - 1);
+    (left.unwrap_or_default() < DAY * expected_days).then(|| {
         format!(
             "warning: the {position} {}, and the new certificates stop working with it\n  hint: {}",
             expiry.when(),
