@@ -20,9 +20,14 @@ use paxosd_http::access::{Admission, CHECKS_USERS, Denial};
 use paxosd_http::body::is_ndjson;
 use paxosd_http::{Caller, Guard, Needs, Problem, Query, link};
 use paxosd_node::Shared;
+use paxosd_node::access::RemovalsKnown;
 use paxosd_node::client::problem::refused;
-use paxosd_node::client::{CallError, confirm_users, confirm_users_patiently, log_demands_users};
+use paxosd_node::client::{
+    CallError, REMOVALS_UNCONFIRMED_MESSAGE, confirm_users, confirm_users_patiently,
+    log_demands_users,
+};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::info;
 
 use super::etcd::{Format, demands_leader};
@@ -76,6 +81,10 @@ pub(super) async fn admit(
                 .await?
         }
     };
+    if shared.access.may_be_removed(&admission) {
+        admission =
+            Box::pin(await_removals_and_authorize(shared, guard_receiver, route, request)).await?;
+    }
     canonicalize_query(shared, &admission.caller, request)?;
     let has_unexpected_body = options::check(endpoint, request)?;
     if has_unexpected_body {
@@ -146,6 +155,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
         | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad | E::ListSizes
+        | E::TokenReport
         | E::Etcd(
             Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
         ) => RevocationCheck::LocalCopy,
@@ -204,6 +214,47 @@ async fn refresh_users_and_authorize(
         && !demands_leader(Format::of(request.headers()), request.headers());
     let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
     confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
+    let guard = guard_receiver.borrow_and_update().clone();
+    authorize_or_report_denial(shared, &guard, route, request).await
+}
+
+/// Authorizes a caller of the token file again, once this node has looked up the removed tokens.
+/// Without this, a machine with an old file and an empty disk would admit a removed token for a
+/// moment after its start (ADR 0085).
+///
+/// The token file is for emergencies too, so a call that works without a quorum waits only briefly.
+async fn await_removals_and_authorize(
+    shared: &Shared,
+    guard_receiver: &mut GuardReceiver,
+    route: RouteTarget,
+    request: &mut Request<Incoming>,
+) -> Result<Admission, Denial> {
+    let known = |level| shared.access.until_removals_known(level);
+    let query = Query::of(request.uri());
+    let check = revocation_check_of(route.endpoint);
+    if check == RevocationCheck::LocalCopy
+        || check == RevocationCheck::Confirm && shared.me.role != Role::Client
+    {
+        timeout(USERS_REFRESH_TIMEOUT, known(RemovalsKnown::FromFile)).await.ok();
+    } else if request.method().is_safe() && matches!(is_linearizable(query), Ok(false)) {
+        timeout(USERS_REFRESH_TIMEOUT, known(RemovalsKnown::Stale)).await.ok();
+    } else {
+        let wait_max = timeout_of(&shared.config(), query).unwrap_or(Duration::MAX);
+        let wait_max = wait_max.min(shared.client_timeout());
+        let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
+            && !demands_leader(Format::of(request.headers()), request.headers());
+        let confirmed = async {
+            while shared.unless_cut_off(known(RemovalsKnown::Confirmed)).await.is_none()
+                && waits_out_outage
+                && shared.wait_out_break().await
+            {}
+        };
+        // A node that is cut off refuses the calls that need a quorum, with a more useful error.
+        if timeout(wait_max, confirmed).await.is_err() && !shared.is_cut_off() {
+            let error = CallError::LookupFailed(Some(REMOVALS_UNCONFIRMED_MESSAGE.to_owned()));
+            return Err(users_refresh_error(shared, error, route.endpoint, request).into());
+        }
+    }
     let guard = guard_receiver.borrow_and_update().clone();
     authorize_or_report_denial(shared, &guard, route, request).await
 }

@@ -22,6 +22,7 @@
 //! - [`list`]: the list of values.
 //! - `kv`: keys, transactions, leases and watches over HTTP. `etcd`: the same through etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. `users`: the users in the log.
+//! - `tokens`: the tokens that were removed from the token files.
 //! - [`page`]: the pages for browsers. `openapi`: the description of the routes.
 //! - `manual`: Paxos messages that a person sends by hand.
 //!
@@ -56,6 +57,7 @@ pub mod root_password;
 mod routes;
 mod separate;
 mod services;
+mod tokens;
 mod top;
 mod users;
 

@@ -58,7 +58,9 @@ fn public_routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
 
 /// Returns whether only paxosd's own nodes and commands make this call.
 fn is_internal((_, _, needs, endpoint): &Route) -> bool {
-    *needs == Needs::Node || *endpoint == Endpoint::ChangeMachines || endpoint.is_open_to_machines()
+    *needs == Needs::Node
+        || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::ChangeToken)
+        || endpoint.is_open_to_machines()
 }
 
 /// Returns the description of one route, or `None` if the route is not documented.

@@ -120,7 +120,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<Rules> {
         E::Cluster => takes("fresh"),
         E::Compact | E::RaiseRevision | E::PruneLeases | E::AddUser | E::RotateToken
         | E::ChangeMembers | E::MoveLeader | E::Prepare | E::Accept | E::Learn | E::Heartbeat
-        | E::Notify => takes("").and_body(),
+        | E::Notify | E::ChangeToken => takes("").and_body(),
         E::Value | E::Outcome | E::Request | E::Caller | E::Users | E::RevokeUser | E::Members
         | E::ApplyFile | E::Files | E::Scrub | E::ClusterEvents | E::GossipNodes
         | E::OpenApi => takes(""),
@@ -132,7 +132,8 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<Rules> {
         | E::Gossip | E::Peer | E::ChangeMachines | E::Join | E::CompareEpochs | E::TakeEpoch
         | E::Takeover | E::Deliveries | E::Base | E::Increment | E::Retire | E::LookUpKeys
         | E::ScanRange | E::RebuildResult | E::SaveKeys | E::StoreSummary | E::ListSizes
-        | E::WatchKeys | E::OpenChannel | E::OwnLoad | E::UsersSupport => return None,
+        | E::WatchKeys | E::OpenChannel | E::OwnLoad | E::UsersSupport
+        | E::TokenReport => return None,
     })
 }
 

@@ -26,7 +26,7 @@ use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::top::TopService;
 use super::users::{self, UsersService};
-use super::{App, admin, etcd, manual, openapi, page};
+use super::{App, admin, etcd, manual, openapi, page, tokens};
 
 /// The services of a node. A service that belongs to another role is `None`.
 pub(super) struct Services {
@@ -375,6 +375,13 @@ impl Services {
             Endpoint::RotateToken => Box::pin(
                 expect_role_service(self.users.as_ref()).rotate_token(admission, param, request),
             ),
+            Endpoint::ChangeToken => {
+                let kv = &expect_role_service(self.kv.as_ref()).kv;
+                Box::pin(tokens::change(&self.shared, kv, admission, request))
+            }
+            Endpoint::TokenReport => {
+                Box::pin(ready(tokens::report(&self.shared, Query::of(request.uri()))))
+            }
             Endpoint::UsersSupport => Box::pin(users::report_users_support(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => boxed(move || async move {

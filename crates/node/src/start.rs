@@ -221,6 +221,7 @@ impl PreparedNode {
         relay::start(&shared);
         access::start(&shared, prepared.admitted());
         super::client::start_fetching_user_table(&shared);
+        super::client::start_following_removals(&shared, &roles);
         gossip::start(&shared, prepared);
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);

@@ -38,6 +38,64 @@ fn a_machine_that_is_installed_again_from_its_directory_refuses_a_revoked_token(
 }
 
 #[test]
+fn an_old_file_brings_no_token_back_until_a_command_readmits_it() {
+    let mut site = cluster_of(3, Path::new(PROGRAM));
+    // Tokens of the file are removed also without the users in the log.
+    sh(&site, "sed -i '/users: true/d' machine3/cluster.yaml; cp machine1/tokens.yaml new");
+    sh(&site, "cp new old; paxosd token gone --may read --file old > gone");
+    site.ok("token app --common-name app --may read --file old");
+    for machine in ["machine3", "machine2", "machine1"] {
+        install(&site, "old", &[machine]);
+        site.wait("the token is added", || is_admitted(&site, "gone", machine));
+    }
+    install(&site, "new", &["machine1", "machine2"]);
+    site.wait_for("why", "of machine3 has removed tokens, which do not work: `app`, `gone`.");
+    site.wait("machine3 refuses it", || !is_admitted(&site, "gone", "machine3"));
+
+    site.wait("machine3 stores it", || site.path("machine3/data/client3.tokens").exists());
+    for machine in ["machine1", "machine2", "machine3"] {
+        site.kill(machine);
+    }
+    launch(&mut site, Path::new(PROGRAM), "machine3");
+    assert!(!is_admitted(&site, "gone", "machine3"), "a restart without a quorum");
+
+    site.kill("machine3");
+    sh(&site, "rm machine3/data/*.tokens");
+    for machine in ["machine1", "machine2", "machine3"] {
+        launch(&mut site, Path::new(PROGRAM), machine);
+    }
+    assert!(!is_admitted(&site, "gone", "machine3"), "a restart without a local copy");
+
+    let on_machine = "cd machine3; unset PAXOSD_TOKEN_FILE PAXOSD_CA_FILE";
+    let readmit = "users readmit gone --file tokens.yaml --timeout-ms 60000";
+    site.wait("it is readmitted", || site.run_after(on_machine, readmit).status.success());
+    site.wait("machine3 admits it", || is_admitted(&site, "gone", "machine3"));
+    install(&site, "old", &["machine1", "machine2"]);
+    site.wait("machine1 admits it", || is_admitted(&site, "gone", "machine1"));
+}
+
+#[test]
+fn a_restore_keeps_a_removal_that_only_the_old_data_has() {
+    let mut site = cluster_of(1, Path::new(PROGRAM));
+    sh(&site, "cp machine1/tokens.yaml new; cp new old");
+    site.ok("token gone --may read --file old > gone");
+    install(&site, "old", &["machine1"]);
+    site.wait("the token is added", || is_admitted(&site, "gone", "machine1"));
+    site.ok("backup saved");
+    install(&site, "new", &["machine1"]);
+    site.wait("it is recorded", || site.log("machine1").contains("removal of tokens is recorded"));
+    site.kill("machine1");
+    install(&site, "old", &["machine1"]);
+
+    sh(&site, "cd machine1; rm data/*.tokens; mv data old; mkdir data; mv old data");
+    let said = text(&site.run_after("cd machine1", "restore ../saved --name machine1"));
+    assert!(said.contains("Later changes of tokens still hold: gone."), "{said}");
+    launch(&mut site, Path::new(PROGRAM), "machine1");
+    assert!(!is_admitted(&site, "gone", "machine1"));
+    assert!(is_admitted(&site, "paxosd-cluster/admin/token", "machine1"));
+}
+
+#[test]
 fn init_adds_no_machine_while_a_token_is_revoked_only_on_the_machines() {
     let site = cluster_of(1, Path::new(PROGRAM));
     let file = fs::read(site.path(ADMIN_FILE)).unwrap();
@@ -86,4 +144,22 @@ fn why_names_a_machine_with_other_tokens_but_not_one_with_another_order() {
         fs::write(site.path(file), text.lines().rev().collect::<Vec<_>>().join("\r\n")).unwrap();
     }
     site.wait_for("why", "All is well.");
+}
+
+fn install(site: &Site, file: &str, machines: &[&str]) {
+    for machine in machines {
+        sh(site, &format!("cp {file} {machine}/next; mv {machine}/next {machine}/tokens.yaml"));
+    }
+}
+
+/// Waits until `machine` either serves or refuses the token in `file`, and returns which.
+fn is_admitted(site: &Site, file: &str, machine: &str) -> bool {
+    let before = format!("export PAXOSD_TOKEN_FILE={file}");
+    let mut is_served = false;
+    site.wait("the machine decides", || {
+        let output = site.run_after(&before, &format!("keys list --node {machine}"));
+        is_served = output.status.success();
+        is_served || text(&output).contains("not valid in this cluster")
+    });
+    is_served
 }

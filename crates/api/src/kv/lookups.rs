@@ -34,6 +34,12 @@ impl StoreService {
                 .map_err(undecodable_request_error)?;
         let query = Query::of(request.uri());
         let store = self.store_copy(query).await?;
+        if lookup == Lookup::Size
+            && let Some(known) = query.parse("removals")?
+            && let Some(removals) = store.look_up_removals(known)
+        {
+            return Ok(encoded_response(&removals));
+        }
         if lookup.is_quick() {
             return Ok(encoded_response(&store.look_up(&lookup)));
         }

@@ -109,6 +109,7 @@ impl StoreService {
                 | LookupContent::Leases(_)
                 | LookupContent::Size(..)
                 | LookupContent::Users(_)
+                | LookupContent::Removals(_)
                 | LookupContent::Hash(_)
                 | LookupContent::Refused(_) => (0, false),
             };

@@ -160,6 +160,10 @@ export const FINDINGS = {
         `Um usuário pode se passar por um nó na porta de peers de ${all(nodes)} e ter todas as permissões.`,
         "`paxosd why` mostra como fechar essa brecha sem parar o cluster.",
     ],
+    token_removed: (nodes) => [
+        `${all(nodes)}: o arquivo de tokens tem um token que foi removido e não vale mais.`,
+        "Copie o arquivo de tokens mais recente para essas máquinas. `paxosd why` diz como desfazer a remoção.",
+    ],
     tokens_differ: (nodes) => [
         `${all(nodes)} ${fits(nodes, "tem", "têm")} tokens ou permissões diferentes dos outros nós.`,
         "Copie o arquivo de tokens mais recente para todas as máquinas.",

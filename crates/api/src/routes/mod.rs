@@ -8,6 +8,7 @@ use paxosd_core::types::Role;
 use paxosd_etcd::Rpc;
 use paxosd_http::routes::RouteError;
 use paxosd_http::{Needs, Permission, Router, duplex, link};
+use paxosd_node::client::TOKEN_REPORT_PATH;
 use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins, takeover};
 
 use super::kv::Overview;
@@ -128,6 +129,10 @@ pub(super) enum Endpoint {
     AddUser,
     RevokeUser,
     RotateToken,
+    /// Readmits or replaces a token of the token file.
+    ChangeToken,
+    /// Tells the leader which tokens an acceptor's file has dropped.
+    TokenReport,
     /// Tells another node whether this node runs with `api.users`.
     UsersSupport,
     EtcdVersion,
@@ -224,6 +229,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
         Role::Acceptor => &[
             (Method::POST, "/prepare", ADMINISTER, Endpoint::Prepare),
             (Method::POST, "/accept", ADMINISTER, Endpoint::Accept),
+            (Method::GET, TOKEN_REPORT_PATH, Needs::Node, Endpoint::TokenReport),
             (Method::GET, "/scrub", READ, Endpoint::Files),
             (Method::POST, "/scrub", ADMINISTER, Endpoint::Scrub),
         ],
@@ -301,6 +307,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/users", ADMINISTER, Endpoint::AddUser),
             (Method::DELETE, "/users/{id}", ADMINISTER, Endpoint::RevokeUser),
             (Method::POST, "/users/{id}/token", ADMINISTER, Endpoint::RotateToken),
+            (Method::POST, "/tokens", ADMINISTER, Endpoint::ChangeToken),
         ],
     }
 }
@@ -400,6 +407,7 @@ impl Endpoint {
             | Self::RevokeUser
             | Self::RotateToken
             | Self::UsersSupport => "/users",
+            Self::ChangeToken | Self::TokenReport => "/tokens",
             Self::EtcdVersion => "/version",
             Self::Etcd(rpc) => rpc.path(),
         }

@@ -128,6 +128,8 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /users", "administer"),
     ("DELETE /users/{id}", "administer"),
     ("POST /users/{id}/token", "administer"),
+    ("POST /tokens", "administer"),
+    ("GET /peer/tokens", "node"),
     ("GET /peer/users", "node"),
     ("GET /version", "tls"),
     ("POST /v3/kv/range", "read prefix"),

@@ -50,6 +50,18 @@ pub(crate) enum UsersCommand {
         #[command(flatten)]
         gateways: GatewayArgs,
     },
+    /// Undo the removal of callers from the token file, so that their lines work again.
+    #[command(after_help = example!("paxosd users readmit admin --file /etc/paxosd/tokens.yaml"))]
+    Readmit {
+        /// The names of the callers.
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// A token file that has the lines of these callers.
+        #[arg(long, value_name = "FILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
 }
 
 #[derive(Debug, Args)]

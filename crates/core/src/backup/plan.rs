@@ -9,7 +9,7 @@ use std::cmp::{Ordering, Reverse};
 
 use super::{Backup, ComparedUsers, UsersMark};
 use crate::kv::RAISE_MAX;
-use crate::kv::users::Table;
+use crate::kv::users::{Removals, Table};
 use crate::paxos::old_users::level_ms;
 use crate::paxos::state_machine::{Jump, StateMachine};
 use crate::types::planted::{Bug, planted};
@@ -83,6 +83,8 @@ pub struct Facts {
     pub revision: Revision,
     /// The users and roles.
     pub users: Table,
+    /// The tokens that were removed from the token files.
+    pub removals: Removals,
     /// Whether the state is known to exist, but its users cannot be read here.
     pub has_unknown_users: bool,
     /// The time of the last jump, in milliseconds since 1970, or 0.
@@ -98,6 +100,8 @@ pub struct Plan {
     pub jump: Option<Jump>,
     /// The users and roles that replace those of the restored state.
     pub users: Option<Table>,
+    /// The decisions about tokens of the token files that the restored state lacks.
+    pub removals: Removals,
     /// The users that were taken into account, for comparison with those on other machines.
     pub compared: ComparedUsers,
 }
@@ -147,6 +151,7 @@ impl Facts {
             index: state_machine.index(),
             revision: state_machine.store().revision(),
             users: state_machine.store().users().clone(),
+            removals: state_machine.store().removals().clone(),
             has_unknown_users: false,
             jumped_ms: state_machine.jumped_ms,
         }
@@ -223,7 +228,13 @@ impl Plan {
         let own = UsersMark::of(saved);
         let marks = found.iter().map(UsersMark::of).filter(|mark| mark.may_be_after(&own));
         let is_waived = choices.users != Users::Newest;
+        // Removals never conflict, so no choice of users leaves them out.
+        let mut removals = Removals::default();
+        for facts in found.iter().filter(|_| !planted(Bug::ReviveRemovedTokens)) {
+            removals.merge(&facts.removals);
+        }
         Ok(Self {
+            removals: removals.beyond(&saved.removals),
             compared: ComparedUsers { is_waived, marks: marks.collect() },
             skip_to,
             jump: Jump::above(index, revision, jumped_ms),

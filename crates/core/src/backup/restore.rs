@@ -54,11 +54,20 @@ impl Plan {
             let request = Request::Users(Box::new(Edit::ForgetLogins)).to_bytes();
             operations.push(Operation::Keys { request });
         }
+        for removals in self.removals.chunks() {
+            let request = Request::Users(Box::new(Edit::RestoreRemovals(removals))).to_bytes();
+            operations.push(Operation::Keys { request });
+        }
         // The format version must cover these operations, the jump and the users, because older
         // binaries cannot read them.
         let for_jump =
             if self.skips_revisions() { FormatVersion::KEYS } else { FormatVersion::SNAPSHOTS };
         let format = self.users.as_ref().map_or(for_jump, |users| users.format().max(for_jump));
+        let format = if self.removals.is_empty() {
+            format
+        } else {
+            format.max(FormatVersion::REMOVED_TOKENS)
+        };
         let has_changes = self.jump.is_some() || self.users.is_some() || !operations.is_empty();
         let entry =
             has_changes.then(|| deliver_unproposed(state_machine, format, operations, now_ms));
@@ -82,6 +91,10 @@ impl Plan {
         if let Some(users) = &self.users {
             digest.update(b"u");
             digest.update(&users.to_bytes());
+        }
+        if !self.removals.is_empty() {
+            digest.update(b"r");
+            digest.update(&self.removals.to_bytes());
         }
         let ballot = self.jump.map_or_else(placeholder_ballot, Jump::to_ballot);
         let digest = EpochDigest(digest.digest());

@@ -1,6 +1,6 @@
 //! Lookups: the read-only queries that gateways send to a learner's store, and their results.
 
-use super::users::{Fetched, TokenHash};
+use super::users::{Fetched, Removals, TokenHash};
 use super::{
     Entry, Events, KeyRange, LeaseId, LeaseStatus, Range, RangeResult, Refusal, Store, Txn,
     TxnLimits, TxnResult, Watch,
@@ -68,6 +68,8 @@ pub enum LookupContent {
     Refused(Refusal),
     /// The user table and logins.
     Users(Fetched),
+    /// The tokens that were removed from the token files.
+    Removals(Removals),
 }
 
 impl Lookup {
@@ -140,6 +142,13 @@ impl Store {
             // wrapper is not allowed.
             Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
+    }
+
+    /// Returns the removed tokens as the result of a lookup, unless they have the digest `known`.
+    #[must_use]
+    pub fn look_up_removals(&self, known: u64) -> Option<LookupResult> {
+        let changed = Some(self.removals()).filter(|removals| removals.digest() != known)?;
+        Some(self.lookup_result(Ok(LookupContent::Removals(changed.clone()))))
     }
 
     /// Returns the next events of a watch, like [`Store::events`]. A revision that is too large for

@@ -63,7 +63,7 @@ impl Request {
     #[must_use]
     pub const fn has_session(&self) -> bool {
         if let Self::Users(edit) = self {
-            return !matches!(**edit, Edit::ForgetLogins);
+            return !matches!(**edit, Edit::ForgetLogins | Edit::RestoreRemovals(_));
         }
         !matches!(self, Self::Tick(_) | Self::Skip(_) | Self::Resize { .. } | Self::Expire(_))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fmt, iter, mem};
 
 use super::leases::{Countdown, Lease, Leases};
-use super::users::{Login, Table, Users};
+use super::users::{Login, Removals, Table, Users};
 use super::versions;
 use super::{Attribution, Author, Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
 use crate::types::Revision;
@@ -36,6 +36,8 @@ pub(crate) enum Piece {
     /// Like `Entries`, followed by the author of each entry. It takes the place of `Entries` if any
     /// of the authors is known, and so exists from format version 11 on.
     AuthoredEntries(Vec<Entry>, Vec<Author>),
+    /// Tokens that were removed from the token files. Exists from format version 12 on.
+    Removals(Removals),
 }
 
 /// The first piece of a snapshot, with the scalar fields of the store.
@@ -96,6 +98,7 @@ impl Store {
         let beginning = iter::once(Piece::Beginning(self.beginning()));
         let head = beginning.chain(self.quota.map(Piece::Quota)).chain(self.users.pieces());
         let head = head.chain(self.has_own_id.then_some(Piece::OwnId));
+        let head = head.chain(self.users.removal_pieces());
         Pieces(Box::new(head.chain(leases).chain(entries)))
     }
 
@@ -210,6 +213,7 @@ impl Restoring {
             Piece::OwnId => (!mem::replace(&mut self.has_own_id, true)).then_some(()),
             Piece::Users(table) => self.users.restore_table(&table),
             Piece::Logins(logins) => self.users.restore_logins(logins),
+            Piece::Removals(removals) => self.users.restore_removals(&removals),
             Piece::Leases(leases) => leases.into_iter().try_for_each(|lease| self.add_lease(lease)),
             Piece::Entries(entries) => {
                 entries.into_iter().try_for_each(|entry| self.versions.add(entry))

@@ -866,6 +866,18 @@ bugs! {
     RotateBeforeFormat,
     /// A lagging node still accepts writes with a token that a token rotation has revoked.
     KeepOldToken,
+    /// A token is removed because the file of one machine lacks it.
+    RemoveOnOneVote,
+    /// An empty or foreign file on the only machine removes all tokens.
+    RemoveByEmptyFile,
+    /// A token is removed again by votes from before its readmission.
+    CountOldTokenVotes,
+    /// A removal of a token is applied before format version 12.
+    RemovalBeforeFormat,
+    /// A snapshot leaves out the removed tokens.
+    SnapshotWithoutRemovals,
+    /// A restore ignores the removed tokens in the old data.
+    ReviveRemovedTokens,
     /// During a steady flow of writes, a learner does not notice that the round trips to its quorum
     /// have become long.
     StayNearBesideWrites,

@@ -103,6 +103,9 @@ impl FormatVersion {
     /// The version in which a snapshot has the digests of the slots near each change of the leader.
     pub const LANDMARKS: Self = Self(12);
 
+    /// The version in which the log records the tokens that were removed from the token files.
+    pub const REMOVED_TOKENS: Self = Self(12);
+
     /// The highest version that this binary reads and writes.
     pub const NEWEST: Self = Self(12);
 

@@ -14,7 +14,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use paxosd_core::kv::users::{Credential, Edit, Permission as KeyPermission, Role};
+use paxosd_core::kv::users::{Credential, Edit, Permission as KeyPermission, Removals, Role};
 use paxosd_core::kv::{KeyRange, Scope};
 use paxosd_core::types::Pass;
 use serde::{Deserialize, Deserializer};
@@ -27,7 +27,7 @@ use super::{Hash, Permission, SecretsError, hash};
 const NAME_CHARS_MAX: usize = 63;
 
 /// One entry of the token file, which defines one caller.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
     /// The name of the caller, for messages and the log.
@@ -72,6 +72,8 @@ pub(super) struct UserPermissions {
 /// The parsed token file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tokens {
+    /// The entries as the file has them. The other fields also obey the recorded removals.
+    written: Vec<Entry>,
     /// The callers that have a token, each with the hash of that token.
     by_token: Vec<(Hash, Account)>,
     /// The callers that have a client certificate, by its common name.
@@ -105,8 +107,9 @@ impl Tokens {
                 Ok(_) | Err(_) => SecretsError::Yaml(error.to_string()),
             }
         })?;
-        let mut tokens = Self::default();
-        for entry in entries.unwrap_or_default() {
+        let written = entries.unwrap_or_default();
+        let mut tokens = Self { written: written.clone(), ..Self::default() };
+        for entry in written {
             if !is_name(&entry.name) {
                 return Err(SecretsError::Name(entry.name));
             }
@@ -162,13 +165,60 @@ impl Tokens {
         let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(code, _)| code));
         let words: BTreeSet<&str> = lines.flat_map(words_of).collect();
         let hashes: BTreeSet<Hash> = words.iter().copied().filter_map(hash_from_hex).collect();
+        let is_mentioned = |entry: &Entry| match &entry.common_name {
+            Some(name) => words_of(name).all(|word| words.contains(word)),
+            None => hashes.contains(&entry.id()),
+        };
+        // The text may already have the successor of the token that the last valid file had.
+        let in_use = self.by_token.iter().filter(|(hash, _)| hashes.contains(hash));
+        let mut names: BTreeSet<&str> = in_use.map(|(_, account)| &*account.name).collect();
+        names.extend(self.written.iter().filter(|it| is_mentioned(it)).map(|it| &*it.name));
         let mut kept = self.clone();
-        kept.by_token.retain(|(hash, _)| hashes.contains(hash));
-        kept.by_common_name.retain(|name, _| words_of(name).all(|word| words.contains(word)));
-        let accounts = kept.by_token.iter().map(|(_, it)| it).chain(kept.by_common_name.values());
-        let names: BTreeSet<Arc<str>> = accounts.map(|account| account.name.clone()).collect();
+        kept.written.retain(|entry| names.contains(&*entry.name));
+        kept.by_token.retain(|(_, account)| names.contains(&*account.name));
+        kept.by_common_name.retain(|_, account| names.contains(&*account.name));
         kept.entry_hashes.retain(|name, _| names.contains(name.as_str()));
         kept
+    }
+
+    /// Leaves out the entries whose tokens are removed, and gives each replaced token's entry to
+    /// its successor. `removals` must include those of any earlier call.
+    pub fn obey(&mut self, removals: &Removals) {
+        if removals.is_empty() || !self.written.iter().any(|entry| removals.mentions(&entry.id())) {
+            return;
+        }
+        let written = std::mem::take(&mut self.written);
+        *self = Self::default();
+        for entry in &written {
+            let Some(current) = removals.resolve(&entry.id()) else { continue };
+            let sha256 = entry.sha256.as_ref().map(|_| to_hex(&current));
+            let entry = Entry { sha256, ..entry.clone() };
+            self.entry_hashes.insert(entry.name.clone(), entry.clone().normalized_hash());
+            // The entry has passed the same checks when the file was parsed.
+            self.validate_and_add_entry(entry).ok();
+        }
+        self.written = written;
+    }
+
+    /// Returns the names of the entries that do not count, because their tokens are removed.
+    pub fn removed_names(&self) -> impl Iterator<Item = &str> {
+        let names = self.written.iter().map(|entry| entry.name.as_str());
+        names.filter(|name| !self.entry_hashes.contains_key(*name))
+    }
+
+    /// Returns the name of each admitted caller, by the hash under which its removal is recorded.
+    #[must_use]
+    pub fn names_by_id(&self) -> BTreeMap<Hash, String> {
+        let of_tokens = self.by_token.iter().map(|(hash, account)| (*hash, account));
+        let of_certificates =
+            self.by_common_name.iter().map(|(name, account)| (id_of_common_name(name), account));
+        of_tokens.chain(of_certificates).map(|(id, it)| (id, it.name.to_string())).collect()
+    }
+
+    /// Returns the hex-encoded hash under which a removal of the entry `name` is recorded.
+    #[must_use]
+    pub fn id_of(&self, name: &str) -> Option<String> {
+        self.written.iter().find(|entry| entry.name == name).map(|entry| to_hex(&entry.id()))
     }
 
     /// Returns the names of all callers.
@@ -225,11 +275,7 @@ impl Entry {
     /// Returns the hex-encoded hash that the file stores in place of the token `secret`.
     #[must_use]
     pub fn hash_of(secret: &str) -> String {
-        let mut text = String::new();
-        for byte in hash(secret.as_bytes()) {
-            write!(text, "{byte:02x}").expect("a string takes all that is written");
-        }
-        text
+        to_hex(&hash(secret.as_bytes()))
     }
 
     /// Formats the entry as a line of the token file.
@@ -286,6 +332,12 @@ impl Entry {
     #[must_use]
     pub fn parse_hash(sha256: &str) -> Option<Hash> {
         hash_from_hex(sha256)
+    }
+
+    /// Returns the hash under which a removal of this entry is recorded.
+    fn id(&self) -> Hash {
+        let of_certificate = || id_of_common_name(self.common_name.as_deref().unwrap_or_default());
+        self.sha256.as_deref().and_then(hash_from_hex).unwrap_or_else(of_certificate)
     }
 
     /// Returns a hash of the entry that ignores the order within its lists and the case of hex
@@ -348,6 +400,19 @@ pub fn is_name(name: &str) -> bool {
 /// Splits `text` at spaces and at the punctuation of YAML.
 fn words_of(text: &str) -> impl Iterator<Item = &str> {
     text.split(|character: char| character.is_whitespace() || "{}[],:\"'#".contains(character))
+}
+
+/// Returns the hash that stands for a certificate's common name among the hashes of tokens.
+fn id_of_common_name(name: &str) -> Hash {
+    hash(format!("\0common_name\0{name}").as_bytes())
+}
+
+fn to_hex(hash: &Hash) -> String {
+    let mut text = String::new();
+    for byte in hash {
+        write!(text, "{byte:02x}").expect("a string takes all that is written");
+    }
+    text
 }
 
 fn hash_from_hex(text: &str) -> Option<Hash> {

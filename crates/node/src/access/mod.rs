@@ -5,6 +5,7 @@
 //! - `files` reads and validates the files, and `callers` those of a separate port for callers.
 //! - `inspection` validates the files of all nodes, for `paxosd check`.
 //! - `users` holds the node's copy of the user table, and `passwords` verifies passwords.
+//! - `removals` holds the tokens that were removed from the token files.
 //! - `failures` counts wrong passwords.
 //! - `openings` warns of ways in which a caller could bypass the users' permissions.
 
@@ -15,13 +16,17 @@ mod inspection;
 mod leaving;
 mod openings;
 mod passwords;
+mod removals;
 mod users;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use paxosd_config::{Config, NodeConfig};
 use paxosd_core::gossip::Admitted;
+use paxosd_core::kv::users::Removals;
+use paxosd_core::types::Role;
 use paxosd_http::access::{Tokens, UnlistedPermissions};
 use paxosd_http::tls::{Expiry, Renewal, is_not_valid_yet};
 use paxosd_http::{Bearer, Certificates, Guard, Tls};
@@ -36,6 +41,8 @@ use self::files::{names_credential_files, read_reusing_certificates};
 pub use self::inspection::Inspection;
 pub use self::openings::guessable_key_file;
 pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
+pub use self::removals::RemovalsKnown;
+use self::removals::RemovedTokens;
 use self::users::UserTableLookups;
 use super::audit::{self, Origin};
 use super::clock::sleep_until_next_second;
@@ -65,6 +72,8 @@ pub struct Access {
     pub obeys_users: bool,
     /// The API calls that wait until this node's copy of the user table is known to be up to date.
     pub(super) user_table_lookups: UserTableLookups,
+    /// The tokens that were removed from the token files.
+    pub(super) removed_tokens: RemovedTokens,
     /// Counts wrong passwords for each user.
     pub login_failures: LoginFailures,
     /// The known ways in which a caller could impersonate a node. `paxosd why` reports them.
@@ -176,6 +185,7 @@ impl Access {
             "expiry": self.earliest_certificate_expiry(),
             "renewals": self.certificate_renewals(),
             "tokens": self.guard().tokens.as_ref().map_or_default(Tokens::digest),
+            "removed_tokens": self.removed_names_in_file(),
             "users": self.guard().table().map(|table| table.users.len()),
             "obeys_users": self.obeys_users,
             "openings": *self.impersonation_risks.borrow(),
@@ -223,7 +233,11 @@ impl Access {
     /// Replaces the credentials with `found`. Returns whether a token, key or certificate has
     /// changed.
     fn replace_credentials(&self, found: Credentials) -> bool {
-        let Credentials { guard, certificates, callers } = found;
+        let Credentials { mut guard, certificates, callers } = found;
+        let removed_tokens = self.removed_tokens.state.lock();
+        if let Some(tokens) = &mut guard.tokens {
+            tokens.obey(removed_tokens.memory.removals());
+        }
         let mut certificates_changed = false;
         for (tls, found) in [(&self.tls, certificates), (&self.callers_tls, callers)] {
             if tls.now() != found {
@@ -252,6 +266,7 @@ impl Access {
 
 /// Starts the task that reloads the credential files until the node stops.
 pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
+    shared.access.load_token_memory(&shared.config(), &shared.me);
     let node = shared.clone();
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
@@ -292,7 +307,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         let known = shared.access.certificates();
         // Without files nothing can block, so do not wake another thread every second.
         let may_block = names_credential_files(&config, &me);
-        let read = move || read_reusing_certificates(&config, Some(&me), known);
+        let removals = shared.access.removals();
+        let read = move || read_valid_credentials(&config, &me, known, &removals);
         let outcome = if may_block { tokio::task::spawn_blocking(read).await } else { Ok(read()) };
         match outcome {
             // A half-written token or key file may happen to parse. So apply a change only after
@@ -307,6 +323,9 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             }
             Ok(Ok(mut found)) => {
                 audit_token_changes(in_use.tokens.as_ref(), found.guard.tokens.as_ref());
+                if shared.me.role == Role::Acceptor {
+                    shared.access.observe_token_file(found.guard.tokens.as_ref());
+                }
                 found.guard.unlisted = unlisted;
                 found.guard.nodes.extend(leaving::leaving_members(shared, &in_use.nodes));
                 last_error = None;
@@ -319,6 +338,7 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
                 }
             }
             Ok(Err(why)) => {
+                shared.access.observe_token_file(None);
                 // Log an error only when two reads in a row find it, because the files may be in
                 // the middle of being written.
                 let is_settled = last_error.as_ref() == Some(&why);
@@ -338,6 +358,8 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         shared.access.set_running_config_error(logged_error.clone());
         let is_refused = shared.access.credential_file_error().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
+        let removed_count = shared.access.removed_names_in_file().len();
+        shared.metrics.gauges().removed_tokens.set(removed_count.try_into().unwrap_or(i64::MAX));
         // The warning is logged only when its text changes. The text counts the days left, so that
         // happens once a day.
         let warning = shared
@@ -358,6 +380,20 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             () = until_users_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
         }
     }
+}
+
+/// Reads the credential files of the node `me`, without the tokens that are removed.
+fn read_valid_credentials(
+    config: &Config,
+    me: &NodeConfig,
+    known: [Option<Arc<Certificates>>; 2],
+    removals: &Removals,
+) -> Result<Credentials, String> {
+    let mut found = read_reusing_certificates(config, Some(me), known)?;
+    if let Some(tokens) = &mut found.guard.tokens {
+        tokens.obey(removals);
+    }
+    Ok(found)
 }
 
 /// Stops accepting the tokens that the token file no longer has, while the node refuses its files.
@@ -417,7 +453,7 @@ fn log_access_change(shared: &Shared, text: &str) {
 mod tests {
     use std::fs;
 
-    use paxosd_config::{Config, Env};
+    use paxosd_config::Env;
     use paxosd_http::Permission;
 
     use super::*;

@@ -144,6 +144,10 @@ fn describe_edit(edit: &Edit) -> Option<String> {
             format!("let {} {}", role(name), describe_permission(permission))
         }
         Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
+        Edit::MergeRemovals(removals) | Edit::RestoreRemovals(removals) => {
+            let names: Vec<_> = removals.names().map(|name| quoted(name.as_bytes())).collect();
+            format!("remove, replace or readmit the token of {}", names.join(", "))
+        }
         Edit::LogIn { .. } | Edit::Prolong { .. } | Edit::ForgetLogins => return None,
     })
 }

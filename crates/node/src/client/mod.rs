@@ -7,6 +7,7 @@
 //!   `comparisons` measures which learner is the fastest.
 //! - [`LocalLearner`] reads from the learner of this node. `list_sizes` samples its list.
 //! - `permissions` checks a caller's permissions against the user table, which `users` fetches.
+//! - `removals` fetches and records the tokens that were removed from the token files.
 //! - `signing` names the caller of a change, for the history of the keys.
 //! - `problem` and `etcd_error` render the error for each API.
 
@@ -24,6 +25,7 @@ mod messages;
 mod permissions;
 pub mod problem;
 mod ranges;
+mod removals;
 mod responses;
 mod scans;
 mod search;
@@ -48,6 +50,8 @@ pub use self::messages::{permit_for, send_message};
 pub use self::permissions::Permissions;
 pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
+pub(super) use self::removals::start_following_removals;
+pub use self::removals::{REMOVALS_UNCONFIRMED_MESSAGE, TOKEN_REPORT_PATH};
 pub use self::sizes::node_call_bytes_max;
 pub use self::summary::StoreSummary;
 pub(super) use self::users::start_fetching_user_table;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxosd_core::kv::users::TokenHash;
-use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
+use paxosd_core::kv::{Lookup, LookupContent, LookupResult, Store};
 use paxosd_core::reads::Filter;
 use paxosd_core::reads::{Read, Route};
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,7 @@ use crate::{Shared, send_reply};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before a call retries a failed lookup.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const USERS_UNCONFIRMED_MESSAGE: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
@@ -126,32 +126,31 @@ async fn fetch_user_table(
     is_linearizable: bool,
 ) -> Option<()> {
     let lookup = shared.access.guard().users.as_ref()?.replica().lookup(logins);
-    let found = match look_up_locally(shared, &lookup, is_linearizable).await {
-        Some(found) => found,
-        None => look_up_over_http(shared, &lookup, is_linearizable).await?,
+    let found = match local_store(shared, is_linearizable).await {
+        Some(store) => store.look_up(&lookup),
+        None => look_up_over_http(shared, &lookup, "", is_linearizable).await?,
     };
     let LookupContent::Users(fetched) = found.content else { return None };
     shared.access.update_user_table(&fetched, is_linearizable);
     Some(())
 }
 
-async fn look_up_locally(
-    shared: &Arc<Shared>,
-    lookup: &Lookup,
-    is_linearizable: bool,
-) -> Option<LookupResult> {
+/// Returns a copy of the store of the learner in this process, if that learner can serve it.
+pub(super) async fn local_store(shared: &Arc<Shared>, is_linearizable: bool) -> Option<Store> {
     let (_, handle) = shared.neighbours.learner().filter(|(_, learner)| learner.has_caught_up())?;
     let learner = LocalLearner::new(shared.clone(), handle.clone());
-    Some(learner.store(is_linearizable, LOOKUP_TIMEOUT).await.ok()?.look_up(lookup))
+    learner.store(is_linearizable, LOOKUP_TIMEOUT).await.ok()
 }
 
-async fn look_up_over_http(
+/// Asks the learners over HTTP. `options` is appended to the query.
+pub(super) async fn look_up_over_http(
     shared: &Shared,
     lookup: &Lookup,
+    options: &str,
     is_linearizable: bool,
 ) -> Option<LookupResult> {
     let read = Read::new(&[Route::Http], is_linearizable, LOOKUP_TIMEOUT);
-    let path = &path_with_read_options("/keys", read);
+    let path = &(path_with_read_options("/keys", read) + options);
     let body = &lookup.to_bytes();
     let ask =
         |attempt| async move { Ok((post_to_learner(shared, attempt, path, body).await?, None)) };

@@ -190,6 +190,8 @@ pub struct Gauges {
     pub certificate_due: Gauge,
     /// Whether this node has rejected its token, key or certificate files: 1 or 0.
     pub credentials_refused: Gauge,
+    /// How many removed tokens this node's token file still has.
+    pub removed_tokens: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
     /// Whether this node's machine refuses all callers: 1 or 0. It does so if it was removed from
@@ -655,6 +657,8 @@ impl Gauges {
             "Whether the node has rejected its token, key or certificate files",
             self.credentials_refused.clone(),
         );
+        let help = "Removed tokens that the node's token file still has";
+        registry.register("removed_tokens", help, self.removed_tokens.clone());
         registry.register(
             "cut_off",
             "Whether this node reaches no working leader",

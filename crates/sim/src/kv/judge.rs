@@ -442,6 +442,7 @@ impl Judge {
             | LookupContent::Leases(_)
             | LookupContent::Size(..)
             | LookupContent::Users(_)
+            | LookupContent::Removals(_)
             | LookupContent::Hash(_)
             | LookupContent::Refused(_) => {
                 return Err(("a watch sees every change once", format!("{found:?}")));

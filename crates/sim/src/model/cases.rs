@@ -4,7 +4,7 @@ use paxosd_core::types::planted::Bug;
 
 use super::{
     addresses, appends, archive, backlogs, compactions, directed, files, journals, lags, renewals,
-    repairs, restore_chains, restores, rollbacks, stalls, terms, upgrades, users,
+    repairs, restore_chains, restores, rollbacks, stalls, terms, tokens, upgrades, users,
 };
 use crate::kv::{
     a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
@@ -522,6 +522,15 @@ pub const CASES: &[Case] = &[
         bug: Bug::KeepOldToken,
         play: upgrades::an_old_token_works_until_its_rotation_is_finished,
     },
+    Case { bug: Bug::RemoveOnOneVote, play: tokens::only_a_majority_that_had_a_token_removes_it },
+    Case { bug: Bug::RemoveByEmptyFile, play: tokens::only_a_majority_that_had_a_token_removes_it },
+    Case { bug: Bug::CountOldTokenVotes, play: tokens::a_readmission_outlasts_the_votes_before_it },
+    Case { bug: Bug::RemovalBeforeFormat, play: tokens::a_removal_outlasts_snapshots_and_restores },
+    Case {
+        bug: Bug::SnapshotWithoutRemovals,
+        play: tokens::a_removal_outlasts_snapshots_and_restores,
+    },
+    Case { bug: Bug::ReviveRemovedTokens, play: tokens::a_removal_outlasts_snapshots_and_restores },
     Case { bug: Bug::ReopenSession, play: rollbacks::a_late_opening_revives_no_session },
     Case { bug: Bug::StayNearBesideWrites, play: distance::reads_do_not_queue_behind_slow_rounds },
     Case { bug: Bug::StayNearBesideWrites, play: distance::reads_adapt_while_writes_flow },

@@ -36,6 +36,7 @@ mod restores;
 mod rollbacks;
 mod stalls;
 mod terms;
+mod tokens;
 mod upgrades;
 mod users;
 

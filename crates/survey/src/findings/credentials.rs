@@ -1,6 +1,6 @@
 //! Problems with the files of tokens, keys and certificates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd_http::tls::{Expiry, Position, Renewal};
 use serde::Deserialize;
@@ -23,6 +23,8 @@ pub(crate) struct Credentials {
     renewals: Vec<Renewal>,
     /// The digest of the node's token file. Empty if there is no file.
     tokens: Option<String>,
+    /// The names of the removed tokens that the node's token file still has.
+    removed_tokens: Vec<String>,
     /// Whether the node was started with the setting `api.users`, and so authenticates callers as
     /// the cluster's users.
     obeys_users: bool,
@@ -45,6 +47,7 @@ impl ClusterView<'_> {
         found.confirmed.extend(self.users_ignored_finding());
         found.confirmed.extend(self.open_peer_port_findings());
         found.confirmed.extend(self.failing_login_findings());
+        found.confirmed.extend(self.removed_token_finding());
         found.tentative.extend(self.tokens_differ_finding());
     }
 
@@ -114,6 +117,29 @@ impl ClusterView<'_> {
         );
         let advice = "Write `users: true` under `api:` in the configuration there, and restart.";
         Some(finding(Kind::UsersIgnored, &nodes, text, advice))
+    }
+
+    /// Reports the nodes whose token files have tokens that the cluster has removed.
+    fn removed_token_finding(&self) -> Option<Finding> {
+        let mut nodes = Vec::new();
+        let mut callers = BTreeSet::new();
+        for node in self.nodes {
+            let Some(state) = node.state() else { continue };
+            let removed = &state.credentials.removed_tokens;
+            nodes.extend((!removed.is_empty()).then_some(node));
+            callers.extend(removed.iter().map(|name| format!("`{}`", name.escape_debug())));
+        }
+        if nodes.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "The token file of {} has removed tokens, which do not work: {}.",
+            self.members_command_arguments(&nodes).replace(' ', ", "),
+            Vec::from_iter(callers).join(", "),
+        );
+        let advice = "Copy the newest token file there. If the removal was a mistake, run \
+                      `paxosd users readmit NAME --file FILE` on a machine.";
+        Some(finding(Kind::TokenRemoved, &nodes, text, advice))
     }
 
     fn tokens_differ_finding(&self) -> Option<Finding> {

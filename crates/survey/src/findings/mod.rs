@@ -211,6 +211,8 @@ kinds! {
     LimitNear = "limit_near", Warning;
     /// Nodes run with different files of tokens.
     TokensDiffer = "tokens_differ", Warning;
+    /// The token file of a node has a token whose removal the cluster has recorded.
+    TokenRemoved = "token_removed", Warning;
     /// The cluster has users, but a node runs without the setting `api.users`.
     UsersIgnored = "users_ignored", Error;
     /// The archive (continuous backup) has not been up to date for too long.

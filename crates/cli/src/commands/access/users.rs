@@ -1,18 +1,21 @@
 //! `paxosd users`: adds, lists and revokes the users that the replicated log stores, and rotates
-//! their tokens.
+//! their tokens. Also readmits callers that were removed from the token file.
+
+use std::path::Path;
 
 use hyper::Method;
 use paxosd_client::internal::{Call, Effect};
 use paxosd_config::Env;
-use paxosd_http::access::Entry;
+use paxosd_http::access::{Entry, Tokens};
+use paxosd_node::access::NamedFile;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
 use crate::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
 use crate::connect::connect;
 use crate::output::changes::write_error_mapper;
-use crate::output::exit::Failure;
+use crate::output::exit::{Exit, Failure};
 use crate::output::{self, EMPTY_CELL, Table, escape_for_display};
 use crate::services::token::generate_secret;
 
@@ -52,6 +55,9 @@ pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
         UsersCommand::List(gateways) => list_users(&gateways, env).await,
         UsersCommand::Rotate { name, finish, gateways } => {
             rotate_token(&name, finish, &gateways, env).await
+        }
+        UsersCommand::Readmit { names, file, gateways } => {
+            readmit(&names, &file, &gateways, env).await
         }
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
@@ -138,6 +144,40 @@ async fn rotate_token(
         Format::Json => json!({ "ok": true, "token": token }).to_string(),
         Format::Text => token.unwrap_or_else(|| "ok: only the newest token works".to_owned()),
     })
+}
+
+/// Undoes the removal of the tokens that the callers `names` have in the token file `file`.
+async fn readmit(
+    names: &[String],
+    file: &Path,
+    gateways: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
+    let path = file.display().to_string();
+    let text = NamedFile::new("", &path, None).text();
+    let tokens = Tokens::parse(&text.map_err(|error| Failure::new(Exit::Error, error))?)
+        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
+    let id_of = |name: &String| {
+        tokens.id_of(name).ok_or_else(|| {
+            Failure::new(Exit::Usage, format!("{path} has no caller `{}`", name.escape_debug()))
+                .hint("put its line back first, or name an older copy of the file")
+        })
+    };
+    let ids = names.iter().map(id_of).collect::<Result<Vec<_>, _>>()?;
+    let client = connect(gateways, env).await?;
+    for (name, id) in names.iter().zip(ids) {
+        let call = Call::post(Effect::Write, "/tokens", &json!({ "sha256": id }))?;
+        let doubt = write_error_mapper("the token is readmitted", "it is safe to try again");
+        let text = |response: Value| {
+            if response.get("changed") == Some(&Value::Bool(true)) {
+                format!("ok: {name} works again on each machine whose token file has its line")
+            } else {
+                format!("ok: {name} is not removed")
+            }
+        };
+        output::print_response(gateways.output, client.call(call).await.map_err(doubt), text)?;
+    }
+    Ok(())
 }
 
 async fn list_users(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {

@@ -263,6 +263,7 @@ fn describe_inputs(contents: &Contents, choices: Choices, plan: &Plan) -> Restor
     let inputs = [
         ("the data", format!("slot {slot} and index {index} with the hash {hash:032x}")),
         ("the table of users", users),
+        ("the later removals of tokens", format!("{:016x}", plan.removals.digest())),
         ("--skip-to", plan.skip_to.map_or_else(|| flag(false), |to| to.to_string())),
         ("--keep-indices", flag(choices.indices == Indices::Keep)),
         ("--keep-revisions", flag(choices.revisions == Revisions::Keep)),

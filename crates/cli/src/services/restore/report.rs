@@ -25,6 +25,10 @@ pub(crate) fn describe_plan(plan: &Plan, newest: Index, saved: &Table, now_ms: u
         );
     }
     lines.extend(describe_users(plan, saved));
+    if !plan.removals.is_empty() {
+        let names = plan.removals.names().map(String::as_str).collect::<Vec<_>>().join(", ");
+        lines.push(format!("Later changes of tokens still hold: {}.", printable(&names)));
+    }
     lines.join("\n")
 }
 

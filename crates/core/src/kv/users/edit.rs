@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use super::draft::TableDraft;
 use super::index::UserIndex;
-use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, TokenHash, User};
+use super::{
+    Credential, Login, Permission, ROOT, Removals, Role, TABLE_BYTES_MAX, Table, TokenHash, User,
+};
 use crate::kv::{KeyRange, Refusal};
 use crate::types::FormatVersion;
 use crate::types::planted::{Bug, planted};
@@ -58,12 +60,17 @@ pub enum Edit {
     /// `None` completes the rotation, so that only the second token stays. Repeating the edit
     /// changes nothing. Needs format version 10.
     Rotate(String, Option<TokenHash>),
+    /// Records that tokens of the token files are removed, replaced or readmitted. Repeating the
+    /// edit changes nothing. Needs format version 12.
+    MergeRemovals(Removals),
+    /// Like `MergeRemovals`, but without a session. Only a restore writes this.
+    RestoreRemovals(Removals),
 }
 
 impl Edit {
     /// Returns the name of the user or role that may lose a credential or a permission by this
     /// edit.
-    pub(crate) const fn restricted_user_or_role(&self) -> Option<&String> {
+    pub(crate) fn restricted_user_or_role(&self) -> Option<&String> {
         match self {
             Self::DeleteUser(name)
             | Self::SetPassword(name, _)
@@ -72,6 +79,9 @@ impl Edit {
             | Self::DeleteRole(name)
             | Self::Permit(name, _)
             | Self::Forbid(name, _) => Some(name),
+            Self::MergeRemovals(removals) | Self::RestoreRemovals(removals) => {
+                removals.names().next()
+            }
             Self::Enable(_)
             | Self::AddUser(..)
             | Self::AddCaller(..)
@@ -85,6 +95,10 @@ impl Edit {
 
     /// Returns the lowest format version that has this edit.
     pub(crate) fn format(&self) -> FormatVersion {
+        let has_removals = matches!(self, Self::MergeRemovals(_) | Self::RestoreRemovals(_));
+        if has_removals && !planted(Bug::RemovalBeforeFormat) {
+            return FormatVersion::REMOVED_TOKENS;
+        }
         if matches!(self, Self::Rotate(..)) && !planted(Bug::RotateBeforeFormat) {
             return FormatVersion::ROTATIONS;
         }
@@ -160,8 +174,12 @@ impl TableDraft<'_> {
                 self.invalidate_passes_of_users(|user| user.roles.contains(name))?;
                 Ok(())
             }
-            // These edits change only the logins, and `Users::apply` handles them.
-            Edit::LogIn { .. } | Edit::ForgetLogins | Edit::Prolong { .. } => Ok(()),
+            // These edits leave the table alone, and `Users::apply` handles them.
+            Edit::LogIn { .. }
+            | Edit::ForgetLogins
+            | Edit::Prolong { .. }
+            | Edit::MergeRemovals(_)
+            | Edit::RestoreRemovals(_) => Ok(()),
         }
     }
 

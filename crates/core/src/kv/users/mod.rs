@@ -12,6 +12,7 @@ mod index;
 mod known;
 mod lineage;
 mod logins;
+mod removals;
 mod replica;
 mod table;
 #[cfg(test)]
@@ -25,6 +26,8 @@ use self::index::UserIndex;
 pub use self::known::{KnownLogins, Lifetime};
 pub use self::logins::Login;
 use self::logins::Logins;
+pub(crate) use self::removals::{Presence, Removal, SeenToken};
+pub use self::removals::{Removals, TokenMemory};
 pub use self::replica::{Attempts, Fetched, Replica, Setback};
 pub use self::table::{Credential, Permission, Powers, ROOT, Role, Table, TokenHash, User};
 use super::snapshot::Piece;
@@ -52,11 +55,14 @@ pub(super) struct Users {
     digest: Arc<OnceLock<u64>>,
     /// The tokens that users have received by logging in with a password.
     logins: Logins,
+    /// The tokens that were removed from the token files. They do not count as a use of `table`.
+    removals: Removals,
 }
 
 impl PartialEq for Users {
     fn eq(&self, other: &Self) -> bool {
         (&self.table, &self.index, &self.logins) == (&other.table, &other.index, &other.logins)
+            && self.removals == other.removals
     }
 }
 
@@ -67,6 +73,12 @@ impl Store {
     #[must_use]
     pub fn users(&self) -> &Table {
         &self.users.table
+    }
+
+    /// The tokens that were removed from the token files.
+    #[must_use]
+    pub const fn removals(&self) -> &Removals {
+        &self.users.removals
     }
 
     /// Whether a request that carries `pass`, the proof of its caller's permissions, is still
@@ -92,7 +104,7 @@ impl Store {
 
     /// Replaces the users and roles with the `table` of another store, and drops all logins.
     pub(crate) fn replace_users(&mut self, table: &Table) {
-        self.users = Users::default();
+        self.users = Users { removals: self.users.removals.clone(), ..Users::default() };
         if table.is_used() {
             self.users.replace_table(table).expect("the table has fitted into another store");
         }
@@ -115,6 +127,8 @@ impl Users {
             self.logins.add(*login, *now_ms);
         } else if let Edit::Prolong { tokens, now_ms, expires_ms } = edit {
             self.logins.prolong(tokens, *now_ms, *expires_ms);
+        } else if let Edit::MergeRemovals(removals) | Edit::RestoreRemovals(removals) = edit {
+            self.removals.merge(removals);
         } else if *edit == Edit::ForgetLogins {
             self.logins = Logins::default();
         } else {
@@ -150,6 +164,17 @@ impl Users {
         let logins: Vec<Login> = self.logins.iter().collect();
         let logins = logins.chunks(LOGINS_PER_PIECE_MAX).map(|chunk| Piece::Logins(chunk.to_vec()));
         [Piece::Users(self.table.clone())].into_iter().chain(logins).collect()
+    }
+
+    /// Returns the snapshot pieces for the removed tokens.
+    pub(super) fn removal_pieces(&self) -> Vec<Piece> {
+        let chunks = self.removals.chunks().into_iter();
+        chunks.filter(|_| !planted(Bug::SnapshotWithoutRemovals)).map(Piece::Removals).collect()
+    }
+
+    /// Restores removed tokens from a snapshot. Returns `None` if the piece adds nothing.
+    pub(super) fn restore_removals(&mut self, removals: &Removals) -> Option<()> {
+        self.removals.merge(removals).then_some(())
     }
 
     /// Restores the user table from a snapshot. Returns `None` if the table is invalid, or if a

@@ -298,7 +298,8 @@ encode_enums! {
     }
     Piece {
         1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota),
-        9 = Users(table), 10 = Logins(logins), 11 = OwnId, 12 = AuthoredEntries(entries, authors)
+        9 = Users(table), 10 = Logins(logins), 11 = OwnId, 12 = AuthoredEntries(entries, authors),
+        13 = Removals(removals)
     }
     Op { 1 = Range(range), 2 = Put(put), 3 = Delete(delete), 4 = Txn(txn) }
     Relation { 1 = Equal, 2 = Greater, 3 = Less, 4 = NotEqual }
@@ -315,7 +316,8 @@ encode_enums! {
     }
     LookupContent {
         1 = Range(answer), 2 = Txn(answer), 3 = Lease(status), 4 = Leases(ids), 5 = Events(events),
-        6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash), 9 = Users(fetched)
+        6 = Refused(refusal), 7 = Size(keys, history), 8 = Hash(hash), 9 = Users(fetched),
+        10 = Removals(removals)
     }
 }
 

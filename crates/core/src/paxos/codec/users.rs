@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use imbl::OrdMap;
 
 use super::command::DecodeError;
 use super::kv::{
@@ -11,11 +12,12 @@ use super::kv::{
     put_length_and_items,
 };
 use crate::kv::users::{
-    Credential, Edit, Fetched, Login, Permission, Powers, Role, Table, TokenHash, User,
+    Credential, Edit, Fetched, Login, Permission, Powers, Presence, Removal, Removals, Role,
+    SeenToken, Table, TokenHash, TokenMemory, User,
 };
 use crate::types::Pass;
 
-messages! { Table }
+messages! { Table Removals TokenMemory }
 
 encode_structs! {
     Table { version, is_enabled, last_number, users, roles }
@@ -25,6 +27,9 @@ encode_structs! {
     Powers { administer, backup, monitor }
     Login { token, generation, expires_ms }
     Fetched { digest, table, logins }
+    Removal { round, successor, name }
+    SeenToken { name, round, presence }
+    TokenMemory { removals, seen }
 }
 
 encode_enums! {
@@ -39,8 +44,10 @@ encode_enums! {
         4 = DeleteUser(name), 5 = SetPassword(name, hash), 6 = GrantRole(name, role),
         7 = RevokeRole(name, role), 8 = AddRole(name), 9 = DeleteRole(name),
         10 = Permit(name, permission), 11 = Forbid(name, keys), 12 = LogIn { login, now_ms },
-        13 = ForgetLogins, 14 = Prolong { tokens, now_ms, expires_ms }, 15 = Rotate(name, new)
+        13 = ForgetLogins, 14 = Prolong { tokens, now_ms, expires_ms }, 15 = Rotate(name, new),
+        16 = MergeRemovals(removals), 17 = RestoreRemovals(removals)
     }
+    Presence { 1 = Listed, 2 = Dropped, 3 = DroppedWithAll }
 }
 
 impl Table {
@@ -153,5 +160,38 @@ impl<T: Encodable> Encodable for BTreeMap<String, T> {
         let values: Vec<T> = from.take()?;
         let have_same_length = names.len() == values.len();
         have_same_length.then(|| names.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
+    }
+}
+
+/// Encoded like a map with names.
+impl<T: Encodable + Clone> Encodable for OrdMap<TokenHash, T> {
+    fn encoded_size(&self) -> usize {
+        8 + self.iter().map(|(token, value)| token.len() + value.encoded_size()).sum::<usize>()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        put_length_and_items(out, self.keys());
+        put_length_and_items(out, self.values());
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        let tokens: Vec<TokenHash> = from.take()?;
+        let values: Vec<T> = from.take()?;
+        let is_valid = tokens.len() == values.len() && tokens.is_sorted_by(|one, next| one < next);
+        is_valid.then(|| tokens.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
+    }
+}
+
+impl Encodable for Removals {
+    fn encoded_size(&self) -> usize {
+        self.0.encoded_size()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        self.0.put(out);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.take().map(Self)
     }
 }
