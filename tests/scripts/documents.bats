@@ -33,6 +33,7 @@ ELSEWHERE=(
     '*"$PAXOSD_TOKEN_FILE"*' 'the same'
     '* --cacert "$PAXOSD_CA_FILE" *' 'the same'
     '*paxosd users *' 'tests/e2e/machines/archive.rs'
+    '*paxosd login *' 'the same'
     'PAXOSD_TOKEN_FILE=orders.token *' 'the same'
     '* archiver*' 'the same'
     'paxosd keys import before.backup *' 'the same'

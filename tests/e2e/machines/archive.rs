@@ -120,6 +120,8 @@ fn the_same_is_true_under_the_flags_of_etcd() {
     server.ask("/v3/auth/enable", &json!({}));
     let place = place.replace("10.0.0.1:2379", &format!("127.0.0.1:{}", first.port));
     let begin = format!("unset PAXOSD_CONFIG; {place}; {env}");
+    fs::write(site.path("password"), "PASSWORD\n").unwrap();
+    let login = login.replace(')', " < password)");
     let as_root =
         |site: &Site, lines: &[&str]| run(site, &[format!("{begin}; {login}"), lines.join("\n")]);
     as_root(&site, &[token, "paxosd users add shop --may read > shop.token"]);

@@ -96,6 +96,52 @@ fn a_restore_keeps_a_removal_that_only_the_old_data_has() {
 }
 
 #[test]
+fn one_command_replaces_the_token_of_the_administrator() {
+    const TOKEN: &str = "paxosd-cluster/admin/token";
+    let mut site = cluster_of(1, Path::new(PROGRAM));
+    let rotate = "token --rotate-admin paxosd-cluster";
+    sh(&site, &format!("cp {TOKEN} first; paxosd {rotate}; cp {TOKEN} second"));
+    assert_eq!(["first", "second"].map(|file| reads(&site, "true", file)), [false, true]);
+
+    // The second run is interrupted after the cluster has recorded the token.
+    sh(&site, &format!("cp {ADMIN_TOKENS} before; paxosd {rotate}; cp {TOKEN} third"));
+    sh(&site, &format!("mv {TOKEN} paxosd-cluster/admin/next.token; cp second {TOKEN}"));
+    sh(&site, &format!("cp before {ADMIN_TOKENS}; paxosd {rotate}; cmp third {TOKEN}"));
+
+    site.kill("machine1");
+    assert!(!site.run(rotate).status.success());
+    launch(&mut site, Path::new(PROGRAM), "machine1");
+    let admitted = ["first", "second", TOKEN].map(|file| is_admitted(&site, file, "machine1"));
+    assert_eq!(admitted, [false, false, true]);
+    site.wait_for("why", "All is well.");
+    assert!(!site.ok("init 127.0.0.12 --add").contains("warning"));
+}
+
+#[test]
+fn a_password_on_standard_input_logs_in() {
+    let site = cluster_of(1, Path::new(PROGRAM));
+    let post = r#"post() {
+        curl -sSf --noproxy '*' --cacert paxosd-cluster/admin/tls/ca.crt -d "$2" \
+            -H "Authorization: Bearer $(cat paxosd-cluster/admin/token)" "$URL/v3/auth/$1"; }"#;
+    sh(
+        &site,
+        &format!(
+            r#"{post}; URL=https://127.0.0.11:{}
+            post user/add '{{"name": "ann", "password": "two words "}}'
+            post user/grant '{{"user": "ann", "role": "root"}}'
+            printf 'two words \r\n' > right; echo two words > wrong"#,
+            site.port
+        ),
+    );
+    let output = site.run_after("export PAXOSD_TOKEN=expired", "login ann < right > ann");
+    assert!(output.status.success() && reads(&site, "true", "ann"), "{output:?}");
+    let refused = site.run("login ann < wrong");
+    assert_eq!((refused.status.code(), refused.stdout.len()), (Some(4), 0), "{refused:?}");
+    assert!(text(&refused).contains("authentication failed"), "{refused:?}");
+    assert_eq!(site.run("login ann < /dev/null").status.code(), Some(2));
+}
+
+#[test]
 fn init_adds_no_machine_while_a_token_is_revoked_only_on_the_machines() {
     let site = cluster_of(1, Path::new(PROGRAM));
     let file = fs::read(site.path(ADMIN_FILE)).unwrap();

@@ -11,9 +11,9 @@ use super::top::TopArgs;
 use super::{
     ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, DevArgs, DiffArgs, EtcdArgs,
     EventsArgs, GetArgs, HealthArgs, IS_QUICK_BUILD, InUnit, InitArgs, KeysArgs, LeasesArgs,
-    LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, MembersArgs, OverviewArgs, ReadArgs,
-    RecoverArgs, RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs, TxnArgs,
-    UsersArgs, WhyArgs, groups, repeating,
+    LockArgs, LockChildArgs, LoginArgs, LogsArgs, ManifestsArgs, MembersArgs, OverviewArgs,
+    ReadArgs, RecoverArgs, RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, TokenArgs,
+    TxnArgs, UsersArgs, WhyArgs, groups, repeating,
 };
 
 /// The end of every `--help`.
@@ -350,8 +350,18 @@ pub enum Subcommand {
         "paxosd token orders --may read,write --file tokens.yaml"
         "paxosd token team-a --may read,write --prefix a/ --file tokens.yaml"
         "paxosd token > node.key    # a key that all nodes have"
+        "paxosd token --rotate-admin paxosd-cluster"
     ))]
     Token(TokenArgs),
+    /// Log in with a user's password, and print a token for other commands.
+    ///
+    /// The command asks for the password in a terminal, and otherwise reads it from the first line
+    /// of standard input.
+    #[command(after_help = example!(
+        "paxosd login root               # prints a value for PAXOSD_TOKEN"
+        "paxosd login root < password > root.token"
+    ))]
+    Login(LoginArgs),
     /// Issue certificates for the nodes or for callers, and create a CA to sign them.
     ///
     /// An existing CA in the directory is reused, so this command also renews certificates. Other

@@ -1,4 +1,4 @@
-//! The options of the subcommands that create credentials: `users`, `token` and `certs`.
+//! The options of the subcommands that create credentials: `users`, `token`, `login` and `certs`.
 
 use std::path::PathBuf;
 
@@ -106,6 +106,24 @@ pub struct TokenArgs {
     /// Create no token. The caller authenticates with a certificate that has this common name.
     #[arg(long, value_name = "NAME", requires = "name")]
     pub common_name: Option<String>,
+    /// Replace the administrator's token in DIR, the directory of `paxosd init`, and in its running
+    /// cluster.
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with_all = ["name", "may", "file", "prefixes", "read_prefixes", "common_name"]
+    )]
+    pub rotate_admin: Option<PathBuf>,
+}
+
+/// The options of `paxosd login`.
+#[derive(Debug, Args)]
+pub struct LoginArgs {
+    /// The name of the user.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) gateways: GatewayArgs,
 }
 
 /// The options of `paxosd certs`.

@@ -12,7 +12,7 @@ const SUBCOMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Use the data", &["keys", "txn", "send", "read", "events", "lock", "locks", "leases"]),
     ("Look at a cluster", &["status", "why", "top", "health", "logs", "get", "bench"]),
     ("Set up and change", &["init", "check", "diff", "manifests", "members", "completions"]),
-    ("Control access", &["users", "token", "certs"]),
+    ("Control access", &["users", "token", "login", "certs"]),
     ("Back up and repair", &["backup", "archive", "restore", "recover", "scrub"]),
 ];
 

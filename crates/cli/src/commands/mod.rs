@@ -55,6 +55,7 @@ pub(crate) fn dispatch(subcommand: Subcommand, env: &Env) -> Result<(), Failure>
         Subcommand::Init(args) => setup::init::init(&args),
         Subcommand::Users(args) => block_on(access::users::users(args, env)),
         Subcommand::Token(args) => access::token::token(&args, env),
+        Subcommand::Login(args) => access::login::login(&args, env),
         Subcommand::Certs(args) => access::certs::certs(&args, env),
         Subcommand::Completions(args) => setup::completions::completions(&args),
         Subcommand::Man(args) => setup::man::man(&args),

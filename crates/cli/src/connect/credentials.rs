@@ -11,7 +11,7 @@ use paxosd_node::own_alias;
 
 use crate::output::exit::{Exit, Failure};
 
-const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
+pub(crate) const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
 pub(crate) const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
 const PAXOSD_CERT_FILE: &str = "PAXOSD_CERT_FILE";
 const PAXOSD_KEY_FILE: &str = "PAXOSD_KEY_FILE";

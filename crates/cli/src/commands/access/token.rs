@@ -1,4 +1,5 @@
-//! `paxosd token`: makes a token for a caller, or a key for the nodes.
+//! `paxosd token`: makes a token for a caller, or a key for the nodes, or replaces the
+//! administrator's token.
 
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,9 @@ use crate::services::token::{append_to_token_file, generate_secret};
 /// Prints a new token, and adds its hash to the token file if `args` name a caller. A caller that
 /// authenticates with a certificate needs no token, so only its entry is added.
 pub(crate) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
+    if let Some(dir) = &args.rotate_admin {
+        return InitDir::at(dir).rotate_admin_token();
+    }
     let secret = generate_secret();
     if let (Some(name), Some(file)) = (&args.name, &args.file) {
         let non_empty = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());

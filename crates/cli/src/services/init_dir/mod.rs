@@ -4,12 +4,14 @@
 //! then remove a healthy machine from the cluster, or make a revoked token work again.
 //!
 //! - `links`: the machines' directories link to the secrets in `admin`, instead of copying them.
+//! - `rotation`: replaces the administrator's token.
 //! - `sync`: updates the machines in `admin/cluster.yaml` from the cluster's table of machines.
 //!   `merge` decides what to change, and `lines` edits the text.
 
 pub(crate) mod lines;
 mod links;
 mod merge;
+mod rotation;
 mod sync;
 
 use std::fs::{self, File};
