@@ -155,7 +155,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
         | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad | E::ListSizes
-        | E::TokenReport
+        | E::TokenReport | E::RemovedTokens
         | E::Etcd(
             Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
         ) => RevocationCheck::LocalCopy,

@@ -59,7 +59,10 @@ fn public_routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
 /// Returns whether only paxosd's own nodes and commands make this call.
 fn is_internal((_, _, needs, endpoint): &Route) -> bool {
     *needs == Needs::Node
-        || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::ChangeToken)
+        || matches!(
+            endpoint,
+            Endpoint::ChangeMachines | Endpoint::ChangeToken | Endpoint::RemovedTokens
+        )
         || endpoint.is_open_to_machines()
 }
 

@@ -123,7 +123,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<Rules> {
         | E::Notify | E::ChangeToken => takes("").and_body(),
         E::Value | E::Outcome | E::Request | E::Caller | E::Users | E::RevokeUser | E::Members
         | E::ApplyFile | E::Files | E::Scrub | E::ClusterEvents | E::GossipNodes
-        | E::OpenApi => takes(""),
+        | E::OpenApi | E::RemovedTokens => takes(""),
         // Probes, scrapers and browsers add options of their own.
         E::Health | E::Livez | E::Readyz | E::Metrics | E::Page | E::PageFile
         // etcd's API keeps etcd's rules.

@@ -379,6 +379,7 @@ impl Services {
                 let kv = &expect_role_service(self.kv.as_ref()).kv;
                 Box::pin(tokens::change(&self.shared, kv, admission, request))
             }
+            Endpoint::RemovedTokens => Box::pin(ready(Ok(tokens::removed(&self.shared)))),
             Endpoint::TokenReport => {
                 Box::pin(ready(tokens::report(&self.shared, Query::of(request.uri()))))
             }

@@ -61,6 +61,12 @@ pub(super) async fn change(
     Ok(json_response(StatusCode::OK, &json!({ "changed": decision.is_some() })))
 }
 
+/// Handles `GET /tokens`: returns the encoded removals that this node knows. It needs no quorum,
+/// because `paxosd init --restore` asks a cluster that may have lost it.
+pub(super) fn removed(shared: &Shared) -> Response<Body> {
+    Response::new(Body::full(shared.access.removals().to_bytes()))
+}
+
 /// Handles `GET /peer/tokens`: tells the leader which tokens an acceptor's file has dropped.
 pub(super) fn report(shared: &Shared, query: Query<'_>) -> HttpResult {
     if query.parse::<u8>("id")? != Some(shared.me.id.get()) {

@@ -84,6 +84,10 @@ fn a_restore_keeps_a_removal_that_only_the_old_data_has() {
     site.ok("backup saved");
     install(&site, "new", &["machine1"]);
     site.wait("it is recorded", || site.log("machine1").contains("removal of tokens is recorded"));
+    sh(&site, &format!("cp old {ADMIN_TOKENS}"));
+    site.wait("the client knows it", || site.path("machine1/data/client1.tokens").exists());
+    let refused = site.run("init --restore");
+    assert!(text(&refused).contains("has tokens that were removed: gone"), "{refused:?}");
     site.kill("machine1");
     install(&site, "old", &["machine1"]);
 

@@ -131,6 +131,8 @@ pub(super) enum Endpoint {
     RotateToken,
     /// Readmits or replaces a token of the token file.
     ChangeToken,
+    /// Returns the removals of tokens that the node knows.
+    RemovedTokens,
     /// Tells the leader which tokens an acceptor's file has dropped.
     TokenReport,
     /// Tells another node whether this node runs with `api.users`.
@@ -308,6 +310,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::DELETE, "/users/{id}", ADMINISTER, Endpoint::RevokeUser),
             (Method::POST, "/users/{id}/token", ADMINISTER, Endpoint::RotateToken),
             (Method::POST, "/tokens", ADMINISTER, Endpoint::ChangeToken),
+            (Method::GET, "/tokens", ADMINISTER, Endpoint::RemovedTokens),
         ],
     }
 }
@@ -407,7 +410,7 @@ impl Endpoint {
             | Self::RevokeUser
             | Self::RotateToken
             | Self::UsersSupport => "/users",
-            Self::ChangeToken | Self::TokenReport => "/tokens",
+            Self::ChangeToken | Self::RemovedTokens | Self::TokenReport => "/tokens",
             Self::EtcdVersion => "/version",
             Self::Etcd(rpc) => rpc.path(),
         }

@@ -128,6 +128,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /users", "administer"),
     ("DELETE /users/{id}", "administer"),
     ("POST /users/{id}/token", "administer"),
+    ("GET /tokens", "administer"),
     ("POST /tokens", "administer"),
     ("GET /peer/tokens", "node"),
     ("GET /peer/users", "node"),

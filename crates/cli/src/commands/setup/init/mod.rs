@@ -60,7 +60,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
         return restore::prepare_restore(args, args.drill);
     }
     if let Ok(config) = load_admin_config(&args.dir) {
-        tokens::warn_before_restoring(&dir, &config);
+        tokens::check_before_restoring(&dir, &config)?;
         call::follow_running_cluster(&dir, &config, None);
     }
     restore::prepare_restore(args, false)?;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
+use paxosd_core::kv::users::Removals;
 use paxosd_core::types::Role;
 use paxosd_http::HttpClient;
 use paxosd_http::access::{Entry, Tokens};
@@ -65,12 +66,29 @@ pub(super) fn check_before_adding(
     Ok(())
 }
 
-/// Warns if a machine of `config` still runs, and has other tokens than `admin`. A restore is never
-/// refused for that, because the cluster that it replaces may be the one that is wrong.
-pub(super) fn warn_before_restoring(dir: &InitDir, config: &Config) {
-    if let Ok(Comparison::Different(machines)) = compare(dir, config, None) {
-        output::print_to_stderr(&format!("warning: {}", difference(dir, &machines)));
+/// Fails if a machine of `config` still runs, and knows that a token in `admin` was removed. Other
+/// differences only cause a warning, because the cluster that is replaced may be the one that is
+/// wrong.
+pub(super) fn check_before_restoring(dir: &InitDir, config: &Config) -> Result<(), Failure> {
+    let Ok(Comparison::Different(machines)) = compare(dir, config, None) else { return Ok(()) };
+    let (_, mut tokens) = read_admin_tokens(dir)?;
+    let client = dir.client(config, &Env::new())?;
+    let requests =
+        config.with_role(Role::Client).map(|node| ask_for_removals(&client, config, node));
+    let mut removals = Removals::default();
+    for known in block_on(async { Ok(join_all(requests).await) })?.iter().flatten() {
+        removals.merge(known);
     }
+    tokens.obey(&removals);
+    let removed = tokens.removed_names().collect::<Vec<_>>().join(", ");
+    if !removed.is_empty() {
+        let file = dir.admin_file(TOKENS_FILE);
+        let message = format!("{} has tokens that were removed: {removed}", file.display());
+        return Err(Failure::new(Exit::Refused, message)
+            .hint("delete their lines, and run the command again"));
+    }
+    output::print_to_stderr(&format!("warning: {}", difference(dir, &machines)));
+    Ok(())
 }
 
 /// Describes that `machines` have other tokens than `admin`.
@@ -93,11 +111,7 @@ fn compare(dir: &InitDir, config: &Config, skipped: Option<&str>) -> Result<Comp
     if config.api.tokens_file.is_empty() {
         return Ok(Comparison::Same);
     }
-    let path = dir.admin_file(TOKENS_FILE).display().to_string();
-    let text = NamedFile::new("", &path, None).text();
-    let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
-    let tokens = Tokens::parse(&text)
-        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
+    let (text, tokens) = read_admin_tokens(dir)?;
     // A machine that refuses the administrator's token has other tokens, if this file lists it.
     let lists_own_token = fs::read_to_string(dir.admin_file(ADMIN_TOKEN_FILE))
         .is_ok_and(|token| text.contains(&Entry::hash_of(token.trim())));
@@ -123,6 +137,27 @@ fn compare(dir: &InitDir, config: &Config, skipped: Option<&str>) -> Result<Comp
         (true, true) => Comparison::Same,
         (true, false) => Comparison::Unknown,
     })
+}
+
+/// Returns the text and the entries of the token file in `admin`.
+fn read_admin_tokens(dir: &InitDir) -> Result<(String, Tokens), Failure> {
+    let path = dir.admin_file(TOKENS_FILE).display().to_string();
+    let text = NamedFile::new("", &path, None).text();
+    let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
+    let tokens = Tokens::parse(&text)
+        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
+    Ok((text, tokens))
+}
+
+async fn ask_for_removals(
+    client: &HttpClient,
+    config: &Config,
+    node: &NodeConfig,
+) -> Option<Removals> {
+    let endpoint = endpoint_of(node, config.api_entrance(node), &Env::new());
+    let path = endpoint.prefixed_path("/tokens");
+    let reply = client.get(&endpoint.address, &path, RESPONSE_TIMEOUT).await.ok()?;
+    Removals::decode((reply.status == StatusCode::OK).then_some(reply.body)?).ok()
 }
 
 async fn ask_for_tokens(
