@@ -80,10 +80,9 @@ async fn follow_removals(shared: &Arc<Shared>, roles: &Roles) -> Option<()> {
         shared.access.store_token_memory(&shared.config(), &shared.me).await;
         let is_leader = shared.leader_node() == Some(shared.me.id);
         let needs_confirmation = *removed_tokens.known.borrow() < RemovalsKnown::Confirmed;
-        if (is_leader || needs_confirmation)
-            && fetch_removals(shared, true).await.is_some()
-            && is_leader
-        {
+        let is_confirmed =
+            (is_leader || needs_confirmation) && fetch_removals(shared, true).await.is_some();
+        if is_confirmed && is_leader {
             record_reported_removals(shared, roles).await;
         }
         // Those lookups may have taken seconds, and may have brought more removals.
