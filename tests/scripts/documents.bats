@@ -80,7 +80,6 @@ setup() {
         sub(/api_port: /, "&1")
         sub(/monitor_port: .*/, "monitor_port: " 18000 + ++n "}")
     }
-    /^  # admin_calls:/ { $0 = "  admin_calls: true" }
     /^  # replace_after_ms:/ { $0 = "  replace_after_ms: 0" }
     { print }' "$ROOT/config/cluster.yaml" >"$COPY/config/cluster.yaml"
     # It finds this cluster, as paxosd finds one with the usual ports.

@@ -33,7 +33,7 @@ use tracing::info;
 use super::etcd::{Format, demands_leader};
 use super::request::{is_linearizable, timeout_of};
 use super::routes::{ADMINISTER, Endpoint, RouteTarget};
-use super::{audit, options, root_password};
+use super::{audit, options, proofs, root_password};
 
 /// How long to wait for an update of this node's copy of the user table, in a call that must also
 /// work without a quorum. After this time, the call continues with the old copy.
@@ -63,7 +63,7 @@ enum RevocationCheck {
 /// `guard_receiver`. Logs and audits a refusal by those rules. Also normalizes the percent-encoding
 /// of the request's query.
 pub(super) async fn admit(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     guard_receiver: &mut GuardReceiver,
     route @ RouteTarget { needs, endpoint }: RouteTarget,
     request: &mut Request<Incoming>,
@@ -81,6 +81,13 @@ pub(super) async fn admit(
                 .await?
         }
     };
+    if admission.needs_address_proof
+        && !shared.neighbours.verifier.proofs.accepts(request.headers())
+        && !proofs::may_run_unchecked(shared, endpoint, Query::of(request.uri()))
+        && let Err(problem) = Box::pin(proofs::check(shared, &admission, request)).await
+    {
+        return Err(Box::pin(report_denial(shared, route, request, problem.into())).await);
+    }
     if shared.access.may_be_removed(&admission) {
         admission =
             Box::pin(await_removals_and_authorize(shared, guard_receiver, route, request)).await?;

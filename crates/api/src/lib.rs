@@ -49,6 +49,7 @@ mod own_names;
 pub mod page;
 mod password_login;
 mod ports;
+mod proofs;
 mod release;
 mod request;
 mod response;

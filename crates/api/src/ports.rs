@@ -180,7 +180,7 @@ fn is_exempt_from_connection_limit(needs: Needs, endpoint: Endpoint, query: Quer
     use Endpoint::{Cluster, Health, Livez, Members, Metrics, Readyz, Top, ViewLogs};
     needs == ADMINISTER
         || matches!(endpoint, Health | Livez | Readyz | Metrics | Cluster | Members | Top)
-        || endpoint == Endpoint::Etcd(Rpc::HealthCheck)
+        || matches!(endpoint, Endpoint::Proof | Endpoint::Etcd(Rpc::HealthCheck))
         || endpoint == ViewLogs && query.get("follow").is_none()
 }
 

@@ -89,7 +89,7 @@ pub(super) fn error_if_machine_refuses_callers(
         E::Health | E::Livez | E::Readyz | E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents
             | E::Page | E::PageFile | E::OpenApi | E::Caller | E::GossipNodes | E::Members
             | E::Files | E::CompareEpochs | E::ChangeMembers | E::ApplyFile
-            | E::MoveLeader | E::ChangeMachines | E::Takeover
+            | E::MoveLeader | E::ChangeMachines | E::Takeover | E::Proof
     );
     let is_stale = Query::of(request.uri()).get("consistency") == Some("stale");
     if is_always_served || matches!(endpoint, E::Backup) && is_stale || needs == Needs::Node {

@@ -27,7 +27,10 @@ pub(super) const REVOKED_ERROR_TEXT: &str = "the permissions of the caller have 
 /// Completes when the access rules in `guard_receiver` change so that they no longer allow
 /// `admission`. Only future changes are checked, so `admission` must already have been checked
 /// against the last value that `guard_receiver` has seen.
-async fn until_revoked(guard_receiver: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
+pub(super) async fn until_revoked(
+    guard_receiver: &mut watch::Receiver<Arc<Guard>>,
+    admission: &Admission,
+) {
     if admission.is_lasting() {
         return pending().await;
     }

@@ -26,7 +26,7 @@ use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::top::TopService;
 use super::users::{self, UsersService};
-use super::{App, admin, etcd, manual, openapi, page, tokens};
+use super::{App, admin, etcd, manual, openapi, page, proofs, tokens};
 
 /// The services of a node. A service that belongs to another role is `None`.
 pub(super) struct Services {
@@ -182,9 +182,19 @@ impl Services {
             Endpoint::OpenApi => {
                 Box::pin(ready(Ok(openapi::serve(&self.shared.config(), &self.shared.me))))
             }
-            Endpoint::Gossip => Box::pin(async move { self.admin.gossip(&mut request).await }),
+            Endpoint::Gossip => {
+                Box::pin(async move { self.admin.gossip(admission, &mut request).await })
+            }
             Endpoint::GossipNodes => Box::pin(self.admin.gossip_nodes()),
-            Endpoint::Peer => Box::pin(ready(Ok(self.inbound_links.accept(&mut request)))),
+            Endpoint::Peer => Box::pin(async move {
+                let proof = proofs::check(&self.shared, admission, &mut request).await;
+                Ok(self.inbound_links.accept_if(&mut request, proof))
+            }),
+            Endpoint::Proof => {
+                Box::pin(
+                    async move { proofs::answer(&self.shared, Query::of(request.uri())).await },
+                )
+            }
             Endpoint::Propose => {
                 boxed(move || expect_role_service(self.list.as_ref()).propose(admission, request))
             }
@@ -307,9 +317,13 @@ impl Services {
             Endpoint::WatchKeys => {
                 Box::pin(expect_role_service(self.store.as_ref()).serve_legacy_watch(request))
             }
-            Endpoint::OpenChannel => Box::pin(
-                expect_role_service(self.store.as_ref()).open_watch_channel(admission, request),
-            ),
+            Endpoint::OpenChannel => {
+                Box::pin(expect_role_service(self.store.as_ref()).open_watch_channel(
+                    admission,
+                    self.shared.access.guards(),
+                    request,
+                ))
+            }
             Endpoint::SaveKeys => Box::pin(async move {
                 expect_role_service(self.store.as_ref()).stream_etcd_snapshot(&request).await
             }),

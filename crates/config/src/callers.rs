@@ -18,6 +18,16 @@ impl Config {
         self.source.file.ends_with(Self::FROM_FLAGS)
     }
 
+    /// Whether the node key is that of `paxosd etcd`. Such a key may follow from a public token,
+    /// and removed members keep it, so it does not identify a node by itself.
+    #[must_use]
+    pub fn has_derived_node_key(&self) -> bool {
+        let file = std::path::Path::new(&self.api.node_key_file);
+        // The file that `--print-config` prints names the same key.
+        let is_printed = self.callers.separate && file == self.data_dir.join("node.key");
+        !self.api.node_key_file.is_empty() && (self.is_from_flags() || is_printed)
+    }
+
     /// Whether the callers' port uses TLS, unless `listen_urls` gives a scheme for it.
     #[must_use]
     pub const fn callers_encrypt(&self) -> bool {

@@ -127,14 +127,13 @@ impl Config {
 
     /// Returns this configuration adapted to a development cluster on one machine. All nodes run on
     /// 127.0.0.1 with the monitor ports 8001, 8002, … in the order of their ids, and accept
-    /// protocol and administration calls, for experiments with curl.
+    /// protocol calls, for experiments with curl.
     ///
     /// # Errors
     /// When two nodes then have the same port.
     pub fn for_dev(&self) -> Result<Self, ConfigErrors> {
         let mut dev = self.clone();
         dev.api.protocol_calls = true;
-        dev.api.admin_calls = true;
         dev.acceptor.replace_on_root_disk = true;
         dev.listen_address = None;
         dev.callers = Callers::default();

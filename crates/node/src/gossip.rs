@@ -484,6 +484,9 @@ impl Task {
                 Call::Ended(to, result.and_then(Result::ok))
             });
         }
+        if self.is_untrusted_address(&to) {
+            return self.spawn_exchange(async move { Call::Ended(to, None) });
+        }
         let shared = self.shared.clone();
         self.spawn_exchange(async move {
             let address = paxosd_http::Address::new(to.host.as_str(), to.port.get());
@@ -493,6 +496,17 @@ impl Task {
                 Err(_) => Call::Ended(to, None),
             }
         });
+    }
+
+    /// Returns whether only gossip names `address`, and the node there has not shown that it
+    /// belongs to the cluster. Its replies would keep a stranger known, and would be believed.
+    fn is_untrusted_address(&self, address: &Address) -> bool {
+        let mut members = self.service.gossip.members();
+        members.find(|(node, _)| node.address == *address).is_some_and(|(node, _)| {
+            self.shared.config().node(node.id).is_none()
+                && !self.shared.neighbours.has(node.id)
+                && !self.shared.links.is_trusted(node.id)
+        })
     }
 
     /// Returns the gossip handle of the node at `address`, if that node runs in this process.

@@ -43,6 +43,7 @@ pub mod old_users;
 mod own_host;
 pub mod peers;
 mod polled;
+pub mod proofs;
 pub mod proposer;
 pub mod readiness;
 pub mod reload;

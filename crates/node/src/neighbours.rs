@@ -27,6 +27,7 @@ use super::lone_machine;
 use super::member_table::{self, SharedMemberTable};
 use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
+use super::proofs::Verifier;
 use super::proposer::ProposerHandle;
 use super::reload::FileText;
 use super::slowness::Slowness;
@@ -62,6 +63,8 @@ pub struct Neighbours {
     pub(super) trunks: Arc<Trunks>,
     /// The gossip connections, which all nodes of this process share.
     pub gossip_http: GossipHttp,
+    /// The address proofs of this process and of its callers.
+    pub verifier: Verifier,
     /// The configuration file's text, read once for all nodes of the process.
     pub(super) config_file_text: Polled<FileText>,
     /// The process's memory limit, read once for all nodes of the process.
@@ -88,6 +91,7 @@ impl Neighbours {
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
             gossip_http: GossipHttp::new(),
+            verifier: Verifier::new(),
             config_file_text: Polled::new(),
             memory_limit_bytes: Polled::new(),
             slowness: Slowness::default(),

@@ -39,7 +39,7 @@ use super::proposer::{self};
 use super::ring::Ring;
 use super::roles::start_roles;
 use super::tasks::Tasks;
-use super::{Failure, Roles, Shared, gossip, machines, member_table};
+use super::{Failure, Roles, Shared, gossip, machines, member_table, proofs};
 
 /// How long each step of stopping a node may take.
 const STOP_STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -121,11 +121,13 @@ impl PreparedNode {
         let number = config.machine_of(&me.name).map(MachineConfig::number);
         let listed = listed.on_machine(number, member_table.subscribe());
         let listed = listed.sharing(neighbours.trunks.clone(), access.guards());
+        let listed = listed.verifying(neighbours.verifier.proofs.clone());
+        let bearer = neighbours.verifier.bearer_of(me.id, &access);
         let identity = link_identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
             LinksConfig {
                 me: identity.clone(),
-                bearer: access.bearer(),
+                bearer: bearer.clone(),
                 tls: access.tls(),
                 listed: listed.clone(),
                 names: names.clone(),
@@ -148,7 +150,7 @@ impl PreparedNode {
                 .with_relay(Relay::new(&me, &config, clock)),
             links,
             http: http_client(current_config.subscribe(), me.clone(), &access)
-                .showing(access.bearer())
+                .showing(bearer)
                 .through(shared_ports)
                 .strictly_within(cluster.clone()),
             access,
@@ -204,7 +206,10 @@ impl PreparedNode {
         // Starting the roles replays their entire log. Do that on another thread, so that signals
         // are still handled.
         let starting = shared.clone();
-        let starting = shared.tracker.spawn_blocking(move || start_roles(&starting));
+        let starting = shared.tracker.spawn_blocking(move || {
+            proofs::load_command_proof(&starting);
+            start_roles(&starting)
+        });
         let (roles, inboxes) = starting.await.context("start the roles")??;
         let inboxes = Arc::new(inboxes);
         let watcher = watch_links(shared.clone(), inboxes.clone(), events).in_current_span();
@@ -219,6 +224,7 @@ impl PreparedNode {
         );
         shared.neighbours.start(shared.me.id, inboxes, link_events).await;
         relay::start(&shared);
+        proofs::start(&shared);
         access::start(&shared, prepared.admitted());
         super::client::start_fetching_user_table(&shared);
         super::client::start_following_removals(&shared, &roles);
@@ -316,7 +322,7 @@ fn shared_port_lookup(current: watch::Receiver<Arc<Config>>, own_host: String) -
 
 /// Creates the HTTP client with which `me` calls other nodes. It reaches the nodes of its own
 /// machine without DNS.
-fn http_client(
+pub(super) fn http_client(
     current: watch::Receiver<Arc<Config>>,
     me: NodeConfig,
     access: &Access,

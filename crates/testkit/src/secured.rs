@@ -81,6 +81,20 @@ fn protected() -> std::sync::MutexGuard<'static, Vec<(Range<u16>, Client)>> {
     PROTECTED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The node key of the clusters that have one.
+pub const NODE_KEY: &str = "0123456789abcdef0123456789abcdef";
+
+/// Gives the nodes [`NODE_KEY`], with which a test can play a node. Callers stay anonymous.
+pub fn share_node_key<C: Schema>(config: &mut C) {
+    *config = edited(config, |document| {
+        let key = Path::new(document["data_dir"].as_str().unwrap()).join("node.key");
+        if !key.exists() {
+            fs::write(&key, format!("{NODE_KEY}\n")).unwrap();
+        }
+        document["api"]["node_key_file"] = key.to_str().into();
+    });
+}
+
 /// Makes the nodes ask for tokens. The callers of all tests have one that allows everything.
 pub fn ask_for_tokens<C: Schema>(config: &mut C) {
     let text = token_entry("tests", TOKEN, "read, write, administer")
@@ -90,7 +104,7 @@ pub fn ask_for_tokens<C: Schema>(config: &mut C) {
         let dir = Path::new(document["data_dir"].as_str().unwrap());
         let (tokens, key) = (dir.join("tokens.yaml"), dir.join("node.key"));
         fs::write(&tokens, text).unwrap();
-        fs::write(&key, "0123456789abcdef0123456789abcdef\n").unwrap();
+        fs::write(&key, format!("{NODE_KEY}\n")).unwrap();
         document["api"]["tokens_file"] = tokens.to_str().into();
         document["api"]["node_key_file"] = key.to_str().into();
     });

@@ -9,7 +9,7 @@ use paxosd::types::Role;
 use serde_json::Value;
 use testkit::config::text_of;
 use testkit::http::Http;
-use testkit::secured::without_tls;
+use testkit::secured::{share_node_key, without_tls};
 
 use crate::Cluster;
 
@@ -26,7 +26,7 @@ const OLD_HOST: &str = "127.0.0.3";
 
 /// Three healthy machines, of which the third was replaced. The old one runs again.
 pub(crate) fn with_old_machine() -> Cluster {
-    let mut cluster = before_the_replacement();
+    let mut cluster = before_the_replacement(|_| {});
     cluster.kill9(OLD);
     move_third(&mut cluster);
     start_new(&mut cluster);
@@ -86,7 +86,8 @@ fn an_old_machine_is_not_readmitted_while_its_replacement_is_down() {
 
 #[test]
 fn the_replacement_wins_if_the_old_machine_was_there_first() {
-    let mut cluster = before_the_replacement();
+    // With the key, the old machine gets links although its address is no longer listed.
+    let mut cluster = before_the_replacement(share_node_key);
     // The links to the old machine are up, and stay when the address changes.
     move_third(&mut cluster);
     start_new(&mut cluster);
@@ -109,7 +110,7 @@ fn the_replacement_wins_if_the_old_machine_was_there_first() {
 #[test]
 fn the_calls_of_the_old_machine_are_refused() {
     without_tls("the caller of the old machine has no certificates");
-    let mut cluster = before_the_replacement();
+    let mut cluster = before_the_replacement(|_| {});
     move_third(&mut cluster);
     start_new(&mut cluster);
     wait_named(&cluster);
@@ -157,11 +158,12 @@ fn a_node_that_no_file_lists_moves_once_its_old_process_has_ended() {
 }
 
 /// Three machines that serve, with the third at [`OLD_HOST`].
-fn before_the_replacement() -> Cluster {
+fn before_the_replacement(change: fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::prepare_from("config/three.yaml", |config| {
         config.acceptor.replace_after_ms = 500;
         config.acceptor.replace_on_root_disk = true;
         set_third_host(config, OLD_HOST);
+        change(config);
     });
     write(&cluster, &cluster.config, "cluster.yaml");
     write(&cluster, &cluster.config, "old.yaml");

@@ -6,10 +6,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hyper::Method;
 use serde_json::{Value, json};
 use testkit::layout::apart;
 use testkit::ports::Ports;
-use testkit::secured::without_tls;
+use testkit::secured::{NODE_KEY, share_node_key, without_tls};
 
 use crate::Cluster;
 use crate::disks::{SmallDisk, files};
@@ -182,7 +183,7 @@ fn what_is_too_large_is_refused_with_the_limit_and_the_size() {
 #[test]
 fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
     without_tls("it plays a node, which needs a certificate then");
-    let cluster = Cluster::ten();
+    let cluster = Cluster::ten_with(share_node_key);
     send_ten(&cluster, "before");
     for name in ["acceptor1", "learner1", "proposer1", "client1"] {
         let node = cluster.node(name);
@@ -191,7 +192,8 @@ fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
             format!(
                 "GET /peer HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: paxosd/1\r\n\
                  paxos-cluster: {cluster}\r\npaxos-node: {from}\r\npaxos-role: {role}\r\n\
-                 paxos-incarnation: 7\r\npaxos-version: 1\r\n\r\n"
+                 paxos-incarnation: 7\r\npaxos-version: 1\r\n\
+                 authorization: Bearer {NODE_KEY}\r\n\r\n"
             )
         };
         let mut garbage = upgrade(name_of_cluster, 99, "learner").into_bytes();
@@ -216,7 +218,7 @@ fn a_peer_that_speaks_garbage_loses_its_link_and_nobody_else_does() {
 #[test]
 fn a_false_acceptor_in_gossip_counts_for_nothing() {
     without_tls("it plays a node, which needs a certificate then");
-    let mut cluster = Cluster::ten();
+    let mut cluster = Cluster::ten_with(share_node_key);
     send_ten(&cluster, "before");
     let leader = cluster.leader();
     let lie = json!({
@@ -236,7 +238,11 @@ fn a_false_acceptor_in_gossip_counts_for_nothing() {
         }
     });
     for name in cluster.names() {
-        let told = cluster.node_caller(&name).post("/gossip", &lie).unwrap();
+        let caller = cluster.node_caller(&name);
+        assert_eq!(caller.post("/gossip", &lie).unwrap().status, 403);
+        let key = format!("Bearer {NODE_KEY}");
+        let headers = [("authorization", key.as_str())];
+        let told = caller.call(Method::POST, "/gossip", &headers, &lie.to_string()).unwrap();
         assert_eq!(told.status, 200, "{}", told.json);
     }
     let impostor = json!({ "sender_id": 4, "sender_role": "learner", "nodes": {} });

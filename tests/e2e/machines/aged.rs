@@ -109,7 +109,8 @@ pub(super) fn peers_admit(group: &Group, folder: &str) -> usize {
         }
         let key = fs::read_to_string(group.site.path(folder).join("node.key")).unwrap();
         let header = format!("authorization: Bearer {}", key.trim());
-        let status = raw::call(port, "GET", "/keys", &[&header], b"").status;
+        // This call needs no address proof, and so tests only the key.
+        let status = raw::call(port, "GET", "/peer/users", &[&header], b"").status;
         assert_matches!(status, 200 | 403, "a peer port answers a key with {status}");
         status == 200
     };

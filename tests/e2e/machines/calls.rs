@@ -8,7 +8,7 @@ use testkit::http::Http;
 use super::etcd_flags::shell;
 use super::etcd_restore::{restore, save};
 use super::group::{Group, Load};
-use super::logins::{enable, paxosd};
+use super::logins::enable;
 use super::member::Member;
 use super::site::Site;
 use crate::security::permissions::base64;
@@ -197,14 +197,6 @@ fn a_join_that_was_killed_without_the_token_takes_it_at_the_next_start() {
     group.site.kill("c");
     new.start(&mut group.site, "--initial-cluster-token secret");
     group.site.wait("it has the key", || key(&group.site, "c") == key(&group.site, "m1"));
-}
-
-#[test]
-fn why_names_a_key_that_was_given_out_before_the_users_were_enabled() {
-    let mut group = Group::of::<1>("http");
-    group.announce("b", true);
-    let root = enable(&group.members[0].serving(&group.site));
-    group.site.wait("it warns", || paxosd(&group.site, &root, "why").contains("Replace the key"));
 }
 
 #[test]

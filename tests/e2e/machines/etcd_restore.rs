@@ -36,9 +36,6 @@ fn the_history_moves_to_etcd_and_back_and_is_imported_once() {
     }
     assert_eq!(b.serving(&site).watch(&watch, 3), events);
     assert!(site.log("m1").contains("fencing tokens can repeat"));
-    for name in ["m1", "m2"] {
-        assert!(site.log(name).contains("its first key works again"), "{}", site.log(name));
-    }
     b.put(&site);
     site.kill("m1");
     a.start(&mut site, "");

@@ -121,7 +121,7 @@ pub(crate) fn must(server: &Server, call: &str, body: &Value) -> Value {
 }
 
 /// What a command prints for the caller of `server`, in one line.
-pub(super) fn paxosd(site: &Site, server: &Server, line: &str) -> String {
+fn paxosd(site: &Site, server: &Server, line: &str) -> String {
     let login = format!("export PAXOSD_TOKEN_FILE= PAXOSD_TOKEN={}", server.token());
     let output =
         site.run_after(&login, &format!("{line} --url http://127.0.0.1:{}", server.port()));

@@ -1,8 +1,8 @@
-//! With etcd's flags, a caller that could pass for a node causes a warning, and its cure works.
+//! With etcd's flags, the peer port admits only members, or a warning says who else could pass.
 
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::etcd_flags::{CERTIFY, shell};
 use super::group::Group;
@@ -12,34 +12,39 @@ use super::site::Site;
 use crate::support::raw;
 
 const WARNING: &str = "port gives all permissions";
-const RELOADED: &str = "certificates of the files are valid now";
-const WHY: &str = "why --config m1.etcd/from-flags.yaml";
+
+/// Returns the status of a read at `port`, with the key and the proof in the directory of `name`.
+fn read_with_disk_of(site: &Site, name: &str, port: u16, has_proof: bool) -> u16 {
+    let read = |file| fs::read_to_string(site.path(&format!("{name}.etcd/{file}"))).unwrap();
+    let key = format!("authorization: Bearer {}", read("node.key").trim());
+    let proof = format!("paxos-proof: {}", read("member.proof").trim());
+    let headers = [key.as_str(), proof.as_str()];
+    raw::call(port, "GET", "/keys", &headers[..=usize::from(has_proof)], b"").status
+}
 
 #[test]
-fn a_key_from_a_label_is_replaced_while_the_members_run() {
+fn the_key_from_the_default_token_does_not_open_the_peer_port() {
     let mut site = Site::new();
-    let [a, _] = &start(&mut site, "--initial-cluster-token etcd-cluster-1");
+    let [a, b] = &start(&mut site, "");
     enable(&a.serving(&site));
-    site.wait("the log warns", || site.log("m1").contains(WARNING));
-    site.wait_for(WHY, WARNING);
-    let old = fs::read_to_string(site.path("m1.etcd/node.key")).unwrap();
-    let new = String::from_utf8(site.run("token").stdout).unwrap();
-    for keys in [format!("{old}{new}"), format!("{new}{old}"), new.clone()] {
-        for name in ["m1", "m2"] {
-            let reloads = || site.log(name).matches(RELOADED).count();
-            let reloads_before = reloads();
-            // A rename, so that the member cannot load a half-written file.
-            fs::write(site.path("next.key"), &keys).unwrap();
-            fs::rename(site.path("next.key"), site.path(&format!("{name}.etcd/node.key"))).unwrap();
-            site.wait("the member has loaded the keys", || reloads() > reloads_before);
-        }
+    for port in [a.peer_port, b.peer_port] {
+        assert_eq!(read_with_disk_of(&site, "m1", port, false), 403);
+        site.wait("a command may read", || read_with_disk_of(&site, "m1", port, true) == 200);
     }
-    site.wait_until(WHY, |said| !said.contains(WARNING));
-    let read = |key: String| {
-        let shown = format!("authorization: Bearer {}", key.trim());
-        raw::call(a.peer_port, "GET", "/keys", &[&shown], b"").status
-    };
-    assert_eq!([old, new].map(read), [403, 200]);
+    let said = site.wait_for("why --config m1.etcd/from-flags.yaml", "All is well");
+    assert!(!said.contains(WARNING), "{said}");
+}
+
+#[test]
+fn the_disk_of_a_removed_member_grants_nothing() {
+    let mut group = Group::of::<3>("http");
+    let ports = [0, 1].map(|at| group.members[at].peer_port);
+    let read = |site: &Site| ports.map(|port| read_with_disk_of(site, "m3", port, true));
+    group.site.wait("the member's disk counts", || read(&group.site) == [200; 2]);
+    let removed = group.members.remove(2);
+    group.must("remove", &json!({ "ID": group.listed(&removed)["ID"] }));
+    group.site.wait("the disk is void", || read(&group.site) == [403; 2]);
+    group.wait_until_healthy();
 }
 
 #[test]

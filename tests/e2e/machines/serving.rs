@@ -133,7 +133,8 @@ fn a_member_that_the_leader_cannot_reach_is_not_healthy() {
     let (port, moved) = (group.site.reserved.take(), &mut group.members[2]);
     moved.flags = moved.flags.replace(&moved.peer_port.to_string(), &port.to_string());
     moved.start(&mut group.site, "");
-    let read = moved.serving(&group.site).ask("/v3/kv/range", &json!({ "key": base64("health") }));
+    group.site.wait("the member runs", || moved.status_of("/livez") == Some(200));
+    let read = moved.server(&group.site).ask("/v3/kv/range", &json!({ "key": base64("health") }));
     assert!(read["error"].is_string(), "{read}");
     assert_eq!(["/health", "/livez"].map(|it| moved.status_of(it)), [Some(503), Some(200)]);
 }

@@ -5,5 +5,6 @@ mod defaults;
 mod exposure;
 pub(crate) mod permissions;
 mod rollout;
+mod strangers;
 mod tls;
 mod tokens;

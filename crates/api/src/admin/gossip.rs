@@ -5,29 +5,41 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::gossip::abbreviation::is_abbreviated;
 use paxosd_core::gossip::{GossipMessage, RefusalBody};
+use paxosd_http::access::Admission;
 use paxosd_http::body::{Body, check_json, json as json_response};
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip;
 
 use super::AdminService;
+use crate::proofs;
 use crate::request::read_node_call_body;
 use crate::response::HttpResult;
 
 impl AdminService {
     /// Handles `POST /gossip`: passes another node's message to the gossip task, and returns the
     /// reply.
-    pub(crate) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
+    ///
+    /// A caller that is not known as a node may send only a message without information. Commands
+    /// learn the cluster's name from the reply to such a message.
+    pub(crate) async fn gossip(
+        &self,
+        caller: &Admission,
+        request: &mut Request<Incoming>,
+    ) -> HttpResult {
         check_json(request.headers())?;
         let body = read_node_call_body(&self.shared.config(), request).await?;
+        let proof = proofs::check(&self.shared, caller, request).await;
         let gossip_http = &self.shared.neighbours.gossip_http;
         let (message, request_hash) = if is_abbreviated(&body) {
+            proof?;
             match gossip_http.expand_request(&body) {
                 Ok((message, hash)) => (message, Some(hash)),
                 Err(error) => return Ok(refuse(error.status(), &error.body())),
             }
         } else {
             match GossipMessage::parse(&body) {
-                Ok(message) => (message, None),
+                Ok(message) if has_no_information(&message) => (message, None),
+                Ok(message) => proof.map(|()| (message, None))?,
                 Err(refusal) => return Ok(refuse(refusal.status(), &refusal.body())),
             }
         };
@@ -45,6 +57,12 @@ impl AdminService {
         view.leader = self.shared.leader_node().or(view.leader);
         Ok(json_response(StatusCode::OK, &view.render(self.shared.clock.unix())))
     }
+}
+
+/// Returns whether `message` can change nothing in the node that receives it.
+fn has_no_information(message: &GossipMessage) -> bool {
+    let GossipMessage { nodes, digest, leader, process, .. } = message;
+    nodes.is_empty() && digest.is_none() && leader.is_none() && process.is_none()
 }
 
 /// Returns the response to a gossip message that was refused.

@@ -8,6 +8,7 @@ use hyper::{Request, Response, StatusCode};
 use paxosd_core::kv::{Lookup, LookupResult, Request as Change};
 use paxosd_core::types::Revision;
 use paxosd_core::watch::{FromHub, ToHub};
+use paxosd_http::PollOnWake;
 use paxosd_http::access::Admission;
 use paxosd_http::body::json;
 use paxosd_http::duplex::Duplex;
@@ -18,8 +19,10 @@ use paxosd_node::learner::{Call, HubChannel, LearnerHandle};
 use tracing::debug;
 
 use super::StoreService;
+use crate::admission::GuardReceiver;
 use crate::request::{is_linearizable, read_node_call_body, timeout_of};
 use crate::response::HttpResult;
+use crate::revocation::until_revoked;
 
 /// The maximum length of a message that a client node sends on its watch connection to a learner.
 /// The keys of any watch fit into it.
@@ -99,8 +102,12 @@ impl StoreService {
     pub(crate) async fn open_watch_channel(
         &self,
         caller: &Admission,
+        mut guards: GuardReceiver,
         mut request: Request<Incoming>,
     ) -> HttpResult {
+        let caller = caller.clone();
+        // The access rules may have changed since they admitted the caller.
+        guards.mark_changed();
         let (response, opened) = Duplex::accept(&mut request, self.tls.clone())?;
         let learner = self.learner.serving()?.clone();
         let channel = learner.ask(Call::OpenChannel).await.flatten();
@@ -114,6 +121,7 @@ impl StoreService {
                     // Close the channel as soon as authentication is enabled, if the client node
                     // does not check its callers against the user table.
                     _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
+                    () = PollOnWake::new(until_revoked(&mut guards, &caller)) => {}
                     ended = async {
                         forward_watch_messages(opened.await?, &learner, channel).await
                     } => {

@@ -10,6 +10,7 @@ use paxosd_http::routes::RouteError;
 use paxosd_http::{Needs, Permission, Router, duplex, link};
 use paxosd_node::client::TOKEN_REPORT_PATH;
 use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins, takeover};
+use paxosd_node::proofs;
 
 use super::kv::Overview;
 
@@ -37,6 +38,8 @@ pub(super) enum Endpoint {
     GossipNodes,
     /// Upgrades an HTTP connection from another node to a link, which carries protocol messages.
     Peer,
+    /// Returns the digests with which another node verifies an address proof.
+    Proof,
     Propose,
     Heartbeat,
     Members,
@@ -205,6 +208,7 @@ pub(super) const ROUTES_OF_EVERY_ROLE: &[Route] = &[
     (Method::POST, "/gossip", Needs::Node, Endpoint::Gossip),
     (Method::GET, "/gossip/nodes", READ, Endpoint::GossipNodes),
     (Method::GET, link::PATH, Needs::Node, Endpoint::Peer),
+    (Method::GET, proofs::PATH, OPEN_TO_ANYONE, Endpoint::Proof),
     (Method::GET, "/peer/users", Needs::Node, Endpoint::UsersSupport),
 ];
 
@@ -334,7 +338,7 @@ impl Endpoint {
     /// Whether the callers are machines that the cluster may not know. Such a route needs no
     /// permission, so its handler checks the caller.
     pub(crate) const fn is_open_to_machines(self) -> bool {
-        matches!(self, Self::Join | Self::CompareEpochs | Self::Takeover)
+        matches!(self, Self::Join | Self::CompareEpochs | Self::Takeover | Self::Proof)
     }
 
     /// Returns the name of the route in metrics and in the audit trail.
@@ -352,7 +356,7 @@ impl Endpoint {
             Self::OpenApi => "/openapi.json",
             Self::Gossip => "/gossip",
             Self::GossipNodes => "/gossip/nodes",
-            Self::Peer => "/peer",
+            Self::Peer | Self::Proof => "/peer",
             Self::OpenChannel => duplex::PATH,
             Self::Propose => "/propose",
             Self::Heartbeat => "/heartbeat",

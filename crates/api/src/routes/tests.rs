@@ -57,6 +57,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /gossip", "node"),
     ("GET /gossip/nodes", "read"),
     ("GET /peer", "node"),
+    ("GET /peer/proof", ""),
     ("POST /propose", "write"),
     ("POST /heartbeat", "write"),
     ("GET /members", "read"),

@@ -221,8 +221,8 @@ pub enum Subcommand {
     /// Show or change which acceptors and learners are members.
     ///
     /// The cluster keeps working while the members change. You need a token with the permission to
-    /// administer. Without tokens, `api.admin_calls` in the configuration must allow such changes,
-    /// as it does with `paxosd dev`.
+    /// administer. Without tokens, you must be able to read the node key, as with `paxosd dev`, or
+    /// `api.admin_calls` in the configuration must allow such changes.
     #[command(after_help = example!(
         "paxosd members"
         "paxosd members replace acceptor1             # its disk is new and empty"

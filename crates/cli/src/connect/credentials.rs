@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use paxosd_config::{Config, Env, variable};
-use paxosd_http::access::NodeKeys;
+use paxosd_http::access::{NodeKeys, Prover};
 use paxosd_http::tls::pem::Content;
 use paxosd_http::{Bearer, Certificates, Tls, TlsMode};
 use paxosd_node::access::{NamedFile, authorities, certificates, showing};
 use paxosd_node::own_alias;
+use paxosd_node::proofs::command_proof_file;
 
 use crate::output::exit::{Exit, Failure};
 
@@ -119,7 +120,12 @@ fn read_node_key(config: &Config) -> Option<Bearer> {
     let text = NamedFile::node_keys(config)?.text();
     let bearer = Bearer::default();
     bearer.set(Some(&NodeKeys::parse(&text.ok()?).ok()?));
-    Some(bearer)
+    // With etcd's flags, the key counts only together with the proof that the member has stored.
+    let proof = command_proof_file(config).and_then(|file| std::fs::read_to_string(file).ok());
+    Some(match proof.as_deref().and_then(Prover::of_command) {
+        Some(prover) => bearer.proving(prover),
+        None => bearer,
+    })
 }
 
 #[cfg(test)]

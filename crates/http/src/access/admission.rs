@@ -52,6 +52,9 @@ pub struct Admission {
     /// Whether this call may return values to a caller that no node has checked against the user
     /// table. Such a call is refused once `auth enable` is active.
     pub is_unchecked: bool,
+    /// Whether the credentials do not show that the caller is a node, although the call needs that.
+    /// The call may then run only with a verified address proof (ADR 0084).
+    pub needs_address_proof: bool,
     /// The requirement of the route, kept to check the admission again later.
     pub(super) needs: Needs,
     /// The credentials of the request, kept to check the admission again later.
@@ -177,6 +180,7 @@ impl<'a> Identity<'a> {
             is_node_or_file_caller: self.is_node_or_file_caller(),
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),
             is_unchecked: false,
+            needs_address_proof: needs == Needs::Node && matches!(self, Self::Anybody),
             needs,
             credentials,
         }

@@ -6,12 +6,12 @@ use paxosd_core::kv::users::{ROOT, Table};
 use super::admission::Identity;
 use super::credentials::{Credentials, SeparatePort, encode_as_token};
 use super::cross_site::{is_cross_site_write, is_unlisted_without_preflight};
-use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
+use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Permission, Tokens, Users, hash};
 use crate::problem::Problem;
 use crate::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 
 /// Authenticates and authorizes requests. Without a token file, users and a CA for callers, the
-/// guard allows everything.
+/// guard allows everything, but a call that only nodes may make then needs an address proof.
 ///
 /// A guard is a snapshot of the access settings. The node builds a new guard when those settings or
 /// the user table change, and long-running calls are checked against it with
@@ -22,6 +22,9 @@ pub struct Guard {
     pub tokens: Option<Tokens>,
     /// The shared keys with which other nodes authenticate.
     pub keys: Option<NodeKeys>,
+    /// Whether the keys, and certificates that derive from them, count only together with an
+    /// address proof.
+    pub keys_need_address_proof: bool,
     /// Whether callers must use TLS.
     pub needs_tls: bool,
     /// Whether `tls.client_ca_file` is set. Then callers must identify themselves even without a
@@ -91,12 +94,15 @@ impl Guard {
         }
         // A login request needs no permission. But on the peer port it must still come from a node,
         // so that passwords cannot be guessed there.
-        if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
+        let is_for_peers = needs == Needs::Encryption && port == Some(&SeparatePort::Peers);
+        if is_for_peers {
             self.identify_caller(&self.credentials_of(request), needs)?;
         }
         if needs.is_open() {
             check_cross_site_write(&Identity::Anybody, false, request)?;
-            return Ok(Identity::Anybody.admission(needs, Credentials::default()));
+            let mut admission = Identity::Anybody.admission(needs, Credentials::default());
+            admission.needs_address_proof = is_for_peers && self.keys_need_address_proof;
+            return Ok(admission);
         }
         let credentials = self.credentials_of(request);
         if needs_tls && needs == Needs::Node && !self.has_node_certificate(&credentials, needs) {
@@ -105,7 +111,10 @@ impl Guard {
         let identity = self.identify_caller(&credentials, needs)?;
         check_cross_site_write(&identity, credentials.is_password, request)?;
         identity.check(needs)?;
-        Ok(identity.admission(needs, credentials.clone()))
+        let mut admission = identity.admission(needs, credentials.clone());
+        admission.needs_address_proof |=
+            self.keys_need_address_proof && matches!(identity, Identity::Node);
+        Ok(admission)
     }
 
     /// Authorizes a running call again with this guard, from the credentials in its earlier
@@ -227,7 +236,11 @@ impl Guard {
             return Err(nodes_only_error());
         }
         let has_users = self.users.is_some();
-        let token = credentials.token.as_ref().filter(|_| self.is_on() || has_users);
+        // Even where callers are anonymous, the node key lets a node in and changes the members.
+        let is_privileged =
+            || matches!(needs, Needs::Node | Needs::OneOf([Permission::Administer]));
+        let token =
+            credentials.token.as_ref().filter(|_| self.is_on() || has_users || is_privileged());
         if let Some(identity) = token.and_then(|token| self.find_by_secret(token))
             && !(credentials.is_at_callers_port() && matches!(identity, Identity::Node))
         {

@@ -7,13 +7,14 @@
 //!
 //! `guard` decides about each request. It extracts the `credentials`, finds out whom they
 //! identify, and checks that caller's permissions (`admission`). `cross_site` protects against
-//! cross-site request forgery.
+//! cross-site request forgery. `proofs` identifies nodes that have no key and no certificate.
 
 mod admission;
 mod credentials;
 mod cross_site;
 mod denial;
 mod guard;
+mod proofs;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -34,9 +35,11 @@ pub use self::cross_site::{ListedWebsite, website_name};
 pub use self::denial::Denial;
 pub use self::denial::user_hashes_forbidden_error;
 pub use self::guard::{Guard, UnlistedPermissions};
+pub use self::proofs::{Evidence, NodeClaim, Proof, Proofs, Prover, VerifiedClaim};
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 pub use self::users::{LOGIN_PREFIX, permissions_of};
+use crate::address::Address;
 
 // The former names, under which these types were released.
 
@@ -249,6 +252,8 @@ pub struct Bearer {
     authorization_header: Arc<RwLock<Option<HeaderValue>>>,
     /// Whether requests also carry the `CHECKS_USERS` header.
     sends_checks_users_header: bool,
+    /// Makes the address proof that requests carry, if they carry one.
+    prover: Option<Arc<Prover>>,
 }
 
 impl Bearer {
@@ -257,7 +262,7 @@ impl Bearer {
     #[must_use]
     pub fn token(secret: &str) -> Option<Self> {
         let header = Arc::new(RwLock::new(Some(bearer_header(secret)?)));
-        Some(Self { authorization_header: header, sends_checks_users_header: false })
+        Some(Self { authorization_header: header, ..Self::default() })
     }
 
     /// Sets whether requests also carry the [`CHECKS_USERS`] header.
@@ -266,11 +271,25 @@ impl Bearer {
         Self { sends_checks_users_header: checks_users, ..self }
     }
 
+    /// Makes requests also carry an address proof from `prover`.
+    #[must_use]
+    pub fn proving(self, prover: Prover) -> Self {
+        Self { prover: Some(Arc::new(prover)), ..self }
+    }
+
     /// Makes later requests authenticate with the first of the node `keys`, or with no credential
     /// if `keys` is `None`.
     pub fn set(&self, keys: Option<&NodeKeys>) {
         let header = keys.map(|keys| keys.presented_key_header.clone());
         *self.authorization_header.write() = header;
+    }
+
+    /// Adds the credential and the address proof to the headers of a request that is sent to `to`.
+    pub fn write_for(&self, to: &Address, headers: &mut HeaderMap) {
+        self.write(headers);
+        if let Some(prover) = &self.prover {
+            prover.write(to, headers);
+        }
     }
 
     /// Adds the credential to the headers of a request.

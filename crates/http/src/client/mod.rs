@@ -335,7 +335,7 @@ impl HttpClient {
             .request_uri(to, path)
             .ok_or_else(|| ClientError::NoUri { to: to.clone(), path: path.to_owned() })?;
         request.headers_mut().remove(HOST);
-        self.bearer.write(request.headers_mut());
+        self.bearer.write_for(to, request.headers_mut());
         let method = request.method().clone();
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
@@ -401,7 +401,7 @@ impl HttpClient {
         let mut request = Request::new(Full::from(r#"{"sender_id":1}"#));
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, body::JSON);
-        self.bearer.write(request.headers_mut());
+        self.bearer.write_for(to, request.headers_mut());
         let Some(uri) = self.request_uri(to, "/gossip") else { return Ok(()) };
         *request.uri_mut() = uri;
         let Ok(mut response) = self.hand_to_pool(request).await else { return Ok(()) };

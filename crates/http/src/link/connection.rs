@@ -51,6 +51,8 @@ pub(super) enum DownReason {
     Outdated(#[from] Outdated),
     #[error("another process calls as the peer, and the linked one is not at its address any more")]
     Moved,
+    #[error("the peer no longer shows that it is a node")]
+    Untrusted,
     #[error("this node closed it")]
     Stopped,
 }

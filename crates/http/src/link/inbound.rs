@@ -27,7 +27,6 @@ use super::{
     CALLED_NODE_HEADER, Identity, LinkEvent, LinkId, Listed, NodeNames, UPGRADE_PROTOCOL,
     VERSION_HEADER, codec, enable_keepalive, into_raw_stream, parse_header,
 };
-use crate::Needs;
 use crate::body::Body;
 use crate::poll_on_wake::PollOnWake;
 use crate::problem::Problem;
@@ -174,6 +173,8 @@ enum DownReason {
     Duplicate,
     #[error("the machine of the peer is not listed any more")]
     NotAdmitted,
+    #[error("the credentials with which the peer opened it are not accepted any more")]
+    Unauthenticated,
     #[error("this node is stopping")]
     Stopped,
 }
@@ -233,6 +234,16 @@ impl<D: Deliver> InboundLinks<D> {
     ///
     /// HTTP/1.0 has no upgrades. Such a request only queries this node's identity, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
+        self.accept_if(request, Ok(()))
+    }
+
+    /// Like [`Self::accept`], but refuses the link if the check of the caller's address `proof` has
+    /// failed. The other errors come first, so that a duplicate process is still reported as one.
+    pub fn accept_if(
+        self: &Arc<Self>,
+        request: &mut Request<Incoming>,
+        proof: Result<(), Problem>,
+    ) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         let extensions = request.extensions();
         let caller = ConnectionInfo {
@@ -242,7 +253,10 @@ impl<D: Deliver> InboundLinks<D> {
         };
         let is_identity_query = request.version() == Version::HTTP_10;
         let check_peer = if is_identity_query { Self::authenticate_peer } else { Self::admit_peer };
-        let peer = match check_peer(self, request.headers(), &caller) {
+        // The identity is no secret, and a duplicate process asks for it before each dial.
+        let proof = if is_identity_query { Ok(()) } else { proof };
+        let checked = check_peer(self, request.headers(), &caller);
+        let peer = match checked.and_then(|peer| proof.map(|()| peer)) {
             Ok(peer) => peer,
             Err(problem) => {
                 // Log only at debug level: a misconfigured peer retries forever, and warns in its
@@ -271,6 +285,7 @@ impl<D: Deliver> InboundLinks<D> {
             checks.write(response.headers_mut());
             trunk::offer_frame_cache(response.headers_mut());
         }
+        let handshake = caller.request(request.headers());
         let upgrade = hyper::upgrade::on(request);
         let links = Arc::clone(self);
         let link = async move {
@@ -290,7 +305,7 @@ impl<D: Deliver> InboundLinks<D> {
                     return debug!(node = %peer.node, %error, "a link broke while it opened");
                 }
             };
-            links.run_link(source, peer, caller.secured).await;
+            links.run_link(source, peer, handshake).await;
         };
         self.tracker.spawn(link.in_current_span());
         response
@@ -409,10 +424,12 @@ impl<D: Deliver> InboundLinks<D> {
         self: Arc<Self>,
         source: FrameSource,
         peer: Identity,
-        secured: Option<Secured>,
+        handshake: Request<()>,
     ) {
         let node = peer.node;
+        let secured = handshake.extensions().get::<Secured>();
         let registration = self.replace_current_link(node).await;
+        self.config.listed.set_trust(node, true);
         let link = registration.link;
         let name = self.config.names.of(node);
         info!(%node, %name, role = %peer.role, link = link.0, "inbound link is up");
@@ -437,8 +454,12 @@ impl<D: Deliver> InboundLinks<D> {
                 // works, even after the node's address has changed.
                 () = self.duplicates.until_self_is_duplicate(),
                     if peer.format < FIRST_FORMAT_WITH_DUPLICATE_DETECTION => DownReason::Duplicate,
-                outdated = self.config.tls.until_outdated(secured.as_ref()) => {
+                outdated = self.config.tls.until_outdated(secured) => {
                     DownReason::Outdated(outdated)
+                }
+                () = self.config.listed.until_unauthenticated(&handshake) => {
+                    self.config.listed.set_trust(node, false);
+                    DownReason::Unauthenticated
                 }
             }
         });
@@ -458,6 +479,7 @@ impl<D: Deliver> InboundLinks<D> {
             | DownReason::Displaced
             | DownReason::Duplicate
             | DownReason::NotAdmitted
+            | DownReason::Unauthenticated
             | DownReason::Stopped => {
                 info!(%node, %name, link = link.0, %end, "inbound link is down");
             }
@@ -563,15 +585,12 @@ impl<D: Deliver> TrunkLinkAcceptor for InboundLinks<D> {
         if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
             return false;
         }
-        let guard =
-            self.config.listed.guard_receiver.as_ref().map(|receiver| receiver.borrow().clone());
-        if guard.is_none_or(|guard| guard.authorize(Needs::Node, &caller.request(headers)).is_err())
-        {
+        let handshake = caller.request(headers);
+        if !self.config.listed.authenticates(&handshake) {
             return false;
         }
         let Ok(peer) = self.admit_peer(headers, caller) else { return false };
-        let link =
-            self.clone().run_link(FrameSource::Shared(link_receiver), peer, caller.secured.clone());
+        let link = self.clone().run_link(FrameSource::Shared(link_receiver), peer, handshake);
         self.tracker.spawn(link.instrument(self.span.clone()));
         true
     }

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use duplicates::{CalledFrom, Claimant, DuplicateDetector, DuplicateProcess, Unwelcome};
+use hyper::Request;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::upgrade::Upgraded;
@@ -56,7 +57,8 @@ use super::identity::CLUSTER_NAME_HEADER;
 use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
-use crate::Guard;
+use crate::access::Proofs;
+use crate::{Guard, Needs};
 
 // Aliases that keep the names of earlier releases working after a rename.
 
@@ -156,6 +158,12 @@ pub struct Listed {
     /// connection, without a new HTTP request. The HTTP server never sees such a link, so the link
     /// code must check it with this guard. `None` refuses all such links.
     guard_receiver: Option<watch::Receiver<Arc<Guard>>>,
+    /// The verified address proofs of this process. If this is `None`, links need no proof, and
+    /// every node is trusted.
+    proofs: Option<Arc<Proofs>>,
+    /// For each node that has opened a link to this node, whether its credentials or its proof were
+    /// still valid when last checked.
+    trust: watch::Sender<BTreeMap<NodeId, bool>>,
 }
 
 impl Listed {
@@ -170,7 +178,59 @@ impl Listed {
             machine_number_and_table: None,
             trunks: None,
             guard_receiver: None,
+            proofs: None,
+            trust: watch::Sender::default(),
         }
+    }
+
+    /// Makes links without credentials depend on the address `proofs` that have been verified.
+    #[must_use]
+    pub fn verifying(self, proofs: Arc<Proofs>) -> Self {
+        Self { proofs: Some(proofs), ..self }
+    }
+
+    /// Returns whether `node` may be sent messages. A listed node may, until one of its links fails
+    /// a check of its credentials. Any other node must first open a link.
+    fn is_trusted(&self, node: NodeId) -> bool {
+        let checked = self.trust.borrow().get(&node).copied();
+        self.proofs.is_none() || checked.unwrap_or_else(|| self.nodes().contains_key(&node))
+    }
+
+    fn set_trust(&self, node: NodeId, is_trusted: bool) {
+        self.trust.send_if_modified(|trust| trust.insert(node, is_trusted) != Some(is_trusted));
+    }
+
+    /// Completes when [`Self::is_trusted`] returns `wanted` for `node`.
+    async fn until_trust_is(&self, node: NodeId, wanted: bool) {
+        let mut changes = self.trust.subscribe();
+        // Waiting cannot fail, because `self` has the sender.
+        while self.is_trusted(node) != wanted && changes.changed().await.is_ok() {}
+    }
+
+    /// Returns whether `handshake` has a node's credentials, or an address proof that is verified.
+    fn authenticates(&self, handshake: &Request<()>) -> bool {
+        let guard = self.guard_receiver.as_ref().map(|receiver| receiver.borrow().clone());
+        let admission = guard.and_then(|guard| guard.authorize(Needs::Node, handshake).ok());
+        let is_proven = || self.proofs.as_ref().is_none_or(|it| it.accepts(handshake.headers()));
+        admission.is_some_and(|admission| !admission.needs_address_proof || is_proven())
+    }
+
+    /// Completes when the link that was opened with `handshake` would no longer be accepted.
+    async fn until_unauthenticated(&self, handshake: &Request<()>) {
+        if let Some((mut guards, proofs)) = self.guard_receiver.clone().zip(self.proofs.as_ref()) {
+            let mut verified = proofs.verified();
+            loop {
+                if !self.authenticates(handshake) {
+                    return;
+                }
+                tokio::select! {
+                    Ok(()) = guards.changed() => {}
+                    Ok(()) = verified.changed() => {}
+                    else => break,
+                }
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Restricts links and calls to the `admitted` nodes.

@@ -246,6 +246,7 @@ pub(super) fn read_reusing_certificates(
         keys: NamedFile::node_keys(config)
             .map(|file| file.read_and_parse(NodeKeys::parse))
             .transpose()?,
+        keys_need_address_proof: config.has_derived_node_key(),
         needs_tls: certificates.as_ref().is_some_and(must_encrypt),
         needs_certificate: !config.tls.client_ca_file.is_empty(),
         issuers: certificates.as_ref().and_then(|certificates| certificates.issuers().cloned()),

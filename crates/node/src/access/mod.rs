@@ -39,7 +39,6 @@ pub use self::failures::LoginFailures;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 use self::files::{names_credential_files, read_reusing_certificates};
 pub use self::inspection::Inspection;
-pub use self::openings::guessable_key_file;
 pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 pub use self::removals::RemovalsKnown;
 use self::removals::RemovedTokens;
@@ -372,7 +371,7 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
             warn!("{text}");
         }
         logged_warning = warning;
-        openings::check_impersonation_risks(shared).await;
+        openings::check_impersonation_risks(shared);
         tokio::select! {
             () = sleep_until_next_second() => {}
             ended = changes.changed() => if ended.is_err() { return },

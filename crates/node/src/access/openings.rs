@@ -3,43 +3,27 @@
 //!
 //! Openings only cause warnings, because the user table plays no part in authenticating nodes.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-
-use paxosd_config::Config;
 use paxosd_core::kv::users::{ROOT, Table};
 use paxosd_core::types::Role;
 use paxosd_http::tls::descends_from;
 use paxosd_http::{Certificates, Guard};
 use paxosd_survey::Opening;
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::Access;
 use crate::Shared;
 
-/// Returns the path of a marker file beside `key_file`. `paxosd etcd` writes the marker if it has
-/// derived the key from a cluster token that is easy to guess.
-#[must_use]
-pub fn guessable_key_file(key_file: &Path) -> PathBuf {
-    key_file.with_extension("guessable")
-}
-
 /// Looks for ways in which a caller could impersonate a node, stores them for `paxosd why`, and
 /// logs the new ones. Only the client node checks, on behalf of its machine.
-pub(super) async fn check_impersonation_risks(shared: &Shared) {
+pub(super) fn check_impersonation_risks(shared: &Shared) {
     let config = shared.config();
     let guard = shared.access.guard();
     let mut found = Vec::new();
     if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
         found.extend(guard.table().and_then(|users| shared.access.shared_ca_risk(users)));
-        let exposed =
-            shared.member_table().and_then(|member_table| member_table.table().exposed_key);
-        found.extend(
-            spawn_blocking(move || key_impersonation_risk(&config, &guard, exposed))
-                .await
-                .unwrap_or_default(),
-        );
+        // A derived key is not enough at the peer port, so it does not matter who has it.
+        let table = shared.member_table().filter(|_| !config.has_derived_node_key());
+        found.extend(table.and_then(|it| exposed_key_risk(&guard, it.table().exposed_key?)));
     }
     let before = shared.access.impersonation_risks.send_replace(found.clone());
     for Opening { text, advice } in found.iter().filter(|opening| !before.contains(opening)) {
@@ -98,34 +82,17 @@ fn certificate_impersonation_risk(
     })
 }
 
-/// Returns a warning if the nodes' key is easy to guess, or may be known outside the cluster.
-/// `exposed` is the fingerprint of a key that may have leaked.
-fn key_impersonation_risk(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
-    let read_marker =
-        |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
-    let whom = if !read_marker(&config.tls.ca_file).is_empty()
-        || guard.knows(&read_marker(&config.api.node_key_file))
-    {
-        "whoever knows --initial-cluster-token, and this one is easy to guess"
-    } else if guard.keys.as_ref()?.fingerprints().any(|fingerprint| Some(fingerprint) == exposed) {
-        "whoever has the key of the nodes. A removed member may have it, or whoever has added one \
-         before `auth enable`"
-    } else {
-        return None;
-    };
-    // With `--peer-auto-tls`, the certificates are derived from the key at each start, so a new key
-    // needs a restart.
-    let then = if config.tls.ca_file.is_empty() {
-        "wait five seconds"
-    } else {
-        "restart them one at a time"
-    };
-    Some(Opening {
-        text: format!("The peer port gives all permissions to {whom}."),
-        advice: format!(
-            "Replace the key in `node.key`, in the data directories. Do each step on all members, \
-             and {then}: add the same new key from `paxosd token` as a second line; swap the \
-             lines; delete the old key."
-        ),
+/// Returns a warning if the nodes still accept the key with the fingerprint `exposed`, which may be
+/// known outside the cluster.
+fn exposed_key_risk(guard: &Guard, exposed: u32) -> Option<Opening> {
+    guard.keys.as_ref()?.fingerprints().any(|fingerprint| fingerprint == exposed).then(|| Opening {
+        text: "The peer port gives all permissions to whoever has the key of the nodes. A removed \
+               machine may have it."
+            .to_owned(),
+        advice:
+            "Replace the key in api.node_key_file. Do each step on all machines, and wait five \
+                 seconds: add the same new key from `paxosd token` as a second line; swap the \
+                 lines; delete the old key."
+                .to_owned(),
     })
 }

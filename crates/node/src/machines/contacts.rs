@@ -28,7 +28,8 @@ pub(crate) async fn carry_out(shared: &Shared, contact: &Contact) -> bool {
 async fn send_epoch(shared: &Shared, epoch: &Epoch, machine: &Machine) -> Option<()> {
     // Do not identify this node in the request. The receiver's table of machines is outdated, and
     // it would refuse a node that it does not know.
-    let client = client_without_node_key(shared).showing(shared.access.bearer());
+    let bearer = shared.neighbours.verifier.bearer_of(shared.me.id, &shared.access);
+    let client = client_without_node_key(shared).showing(bearer);
     let path = format!("/learner{EPOCH_PATH}");
     let body = json!({ "epoch": TableEpoch::new(epoch.clone())? });
     let reply = client

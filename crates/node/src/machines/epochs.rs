@@ -56,7 +56,8 @@ pub fn on_restored_peer(shared: &Shared) {
 pub(super) async fn exchange_epoch_with(shared: &Shared, machine: &Machine) -> Option<()> {
     // Identify neither this node nor its cluster in the request, because the receiver may refuse a
     // node or a cluster that it does not know.
-    let client = client_without_node_key(shared).showing(shared.access.bearer());
+    let bearer = shared.neighbours.verifier.bearer_of(shared.me.id, &shared.access);
+    let client = client_without_node_key(shared).showing(bearer);
     let path = format!("/proposer{PATH}");
     let body = json!(KnownEpoch::of(shared)).to_string();
     let reply = client

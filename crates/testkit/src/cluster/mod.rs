@@ -23,7 +23,7 @@ use crate::http::Http;
 use crate::layout::{self, has, processes};
 use crate::ports::Ports;
 use crate::process::{Process, last_lines, run_arguments};
-use crate::secured::{Protection, certify, protect};
+use crate::secured::{Protection, certify, protect, share_node_key};
 use crate::turns::Turn;
 use crate::{documents, procfs, program};
 
@@ -209,8 +209,11 @@ impl<C: Schema> Cluster<C> {
     }
 
     /// Starts a node that no file lists. Its own file lists the acceptors and one node of each
-    /// other role; `seed` is in its `SEED_NODES`.
+    /// other role; `seed` is in its `SEED_NODES`. All nodes get the node key, which it needs.
     pub fn join(&mut self, id: u8, role: Role, seed: &str) -> String {
+        share_node_key(&mut self.config);
+        write_config(&self.config, &self.config_file());
+        let key_file = self.data_dir().join("node.key").display().to_string();
         let name = format!("{role}{id}");
         let (api_port, monitor_port) = (self.ports.take(), self.ports.take());
         let id = NodeId::new(id.into()).unwrap();
@@ -224,6 +227,7 @@ impl<C: Schema> Cluster<C> {
             ("PAXOSD_HOST", HOST.to_owned()),
             ("PAXOSD_MONITOR_PORT", monitor_port.to_string()),
             ("SEED_NODES", seed),
+            ("PAXOSD__API__NODE_KEY_FILE", key_file),
         ];
         self.joined.insert(name.clone(), Joined { node, environment });
         self.start_node(&name);

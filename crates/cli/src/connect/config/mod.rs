@@ -83,6 +83,10 @@ fn dev_cluster_config() -> Result<Config, Failure> {
         running_dev_config_file().map(|file| Config::load(&file, &Env::new()))
     {
         config.nodes = running.nodes;
+        // Where callers are anonymous, only the node key allows changes of the members.
+        if running.api.tokens_file.is_empty() && !running.api.users {
+            config.api.node_key_file = running.api.node_key_file;
+        }
     }
     Ok(config)
 }

@@ -200,7 +200,13 @@ impl DevFolder {
         let load = |path: &Path| Config::load(path, &Env::new());
         let live = load(&path).map_err(|errors| Failure::from(errors).hint(&hint))?;
         let new_text = self.text_of(generated)?;
-        let live_text = self.text_of(&live)?;
+        // Version 0.5.0 named no node key, and let anybody change the members. That is no edit.
+        let mut compared = live.clone();
+        if live.api.node_key_file.is_empty() && !self.generated_file().exists() {
+            compared.api.node_key_file.clone_from(&generated.api.node_key_file);
+            compared.api.admin_calls = generated.api.admin_calls;
+        }
+        let live_text = self.text_of(&compared)?;
         // Version 0.5.0 has kept no copy, and wrote its own newest format.
         let old = load(&self.generated_file()).unwrap_or_else(|_| {
             let mut old = generated.clone();

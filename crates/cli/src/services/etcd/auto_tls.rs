@@ -5,7 +5,6 @@ use std::{fs, io};
 
 use paxosd_config::MachineConfig;
 use paxosd_http::access::hash;
-use paxosd_node::access::guessable_key_file;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::directory::write_if_changed;
@@ -74,12 +73,6 @@ pub(super) fn write_auto_certificates_for(
         for (name, text) in derive_peer_files(keys, own).map_err(io::Error::other)? {
             write_if_changed(&generated_file_for_flag(dir, name), &text)?;
         }
-        // The CA is derived from the node key, so a guessable key makes the CA guessable too.
-        // Record that in a file beside the CA. The warning must continue after the key is replaced,
-        // until a restart has also replaced the CA.
-        let weak = fs::read_to_string(guessable_key_file(&dir.node_key_file())).ok();
-        let note = guessable_key_file(&generated_file_for_flag(dir, "peer-trusted-ca-file"));
-        write_if_changed(&note, &weak.filter(|key| keys.contains(key)).unwrap_or_default())?;
     }
     Ok(())
 }

@@ -6,7 +6,6 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
 use paxosd_config::{Config, Env, MachineConfig, variable};
-use paxosd_node::access::guessable_key_file;
 use paxosd_storage::{member_table, replace_private};
 use serde_yaml::Value;
 
@@ -184,7 +183,7 @@ impl DataDir {
     /// key that is flagged as guessable, and no configuration file.
     pub(super) fn has_begun_to_join(&self) -> bool {
         let has_guessed =
-            self.node_key_file().exists() && guessable_key_file(&self.node_key_file()).exists();
+            self.node_key_file().exists() && self.path.join("node.guessable").exists();
         self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
     }
 

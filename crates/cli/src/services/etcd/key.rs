@@ -5,7 +5,6 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxosd_http::access::hash;
-use paxosd_node::access::guessable_key_file;
 
 use super::directory::write_if_changed;
 use super::{DataDir, Flags, Members};
@@ -22,15 +21,7 @@ const EXAMPLE_TOKENS: [&str; 5] =
 /// A token with fewer random-looking characters than this is considered guessable.
 const UNGUESSABLE_TOKEN_CHARS_MIN: usize = 20;
 
-/// The warning for a member that derives its node key although it has data, as after any kind of
-/// restore. It cannot make a random key, because the other members need the same one. And the data
-/// does not show whether the old cluster had the same token.
-const KEY_FOR_OLD_DATA_WARNING: &str = "the key of the nodes is made from --initial-cluster-token \
-    again. If the old cluster had the same token, its first key works again, even if it was \
-    replaced. Then replace the key in node.key on all members";
-
 /// Creates the file with the shared key by which nodes authenticate each other, if it is missing.
-/// Also records whether the stored key is guessable.
 pub(super) fn ensure_node_key_file(
     dir: &DataDir,
     members: &Members,
@@ -53,21 +44,11 @@ pub(super) fn ensure_node_key_file(
             .is_ok_and(|stored| stored.trim() == key_from_token(DEFAULT_CLUSTER_TOKEN));
     if !file.exists() || is_leftover_default {
         write_if_changed(&file, &format!("{key}\n"))?;
-        let has_own_ca =
-            flags.text("peer-trusted-ca-file").is_some() && !flags.is_on("peer-auto-tls");
-        if random.is_none() && !has_own_ca && dir.has_data(members.own_machine_number()) {
-            flags.add_warning(KEY_FOR_OLD_DATA_WARNING);
-        }
     }
     let stored = String::from_utf8_lossy(&fs::read(&file)?).into_owned();
     if token.is_some() && random.is_none() && !stored.contains(&key) {
         let file = file.display();
         flags.add_warning(format!("--initial-cluster-token is ignored: the key in {file} counts"));
-    }
-    if let Some(key) = find_guessable_key(&stored, flags) {
-        // Record that the key is guessable. Errors of this write and of the next are ignored,
-        // because a full disk must not make the start fail.
-        write_if_changed(&guessable_key_file(&file), &key).ok();
     }
     if stored.is_ascii() && !stored.contains('\n') && !file.is_symlink() {
         // Version 0.2.0 wrote no newline. Add one, or a key that is appended later would end up on
@@ -83,20 +64,6 @@ pub(super) fn stored_or_derived_keys(dir: &DataDir, flags: &Flags) -> String {
     fs::read_to_string(dir.node_key_file()).unwrap_or_else(|_| {
         key_from_token(flags.text("initial-cluster-token").unwrap_or(DEFAULT_CLUSTER_TOKEN))
     })
-}
-
-/// Whether the shared node key derives from etcd's default `--initial-cluster-token`. If no key is
-/// stored yet, the result applies to the key that a first start would store.
-pub(super) fn is_key_from_default_token(dir: &DataDir, members: &Members, flags: &Flags) -> bool {
-    match fs::read_to_string(dir.node_key_file()) {
-        Ok(stored) => stored.contains(&key_from_token(DEFAULT_CLUSTER_TOKEN)),
-        Err(_) => {
-            !members.is_single_member()
-                && flags
-                    .text("initial-cluster-token")
-                    .is_none_or(|token| token == DEFAULT_CLUSTER_TOKEN)
-        }
-    }
 }
 
 /// Whether the shared node key derives from a token that is easy to guess. If no key is stored yet,

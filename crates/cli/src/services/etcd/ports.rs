@@ -119,19 +119,12 @@ fn translate_peer_auth_flags(
     } else {
         refuse_unused_tls_flags(flags, "peer-", "listen-peer-urls")?;
     }
-    // A start warns only about etcd's default token on a port that other hosts can reach. `--check`
-    // warns about every guessable token, because it runs while the token is still easy to change.
-    let has_no_secret = if flags.is_on("check") {
-        key::is_key_guessable(dir, members, flags)
-    } else {
-        key::is_key_from_default_token(dir, members, flags) && !peers.iter().all(Url::is_loopback)
-    };
-    if has_no_secret {
+    // During a takeover, the key alone admits a member to the exchange of etcd's data.
+    if flags.is_on("check") && key::is_key_guessable(dir, members, flags) {
         flags.add_warning(
-            "the peer port has no CA and no secret token, so anyone who reaches it has all \
-             permissions. A token such as `etcd-cluster-1` is easy to guess, and so is no secret. \
-             Before the first start of paxosd, give all members one secret from `paxosd token` as \
-             --initial-cluster-token. Later, replace the key in node.key on all members instead",
+            "the peer port has no CA and no secret token, so anyone who reaches it during the \
+             takeover can pose as a member. Before the first start of paxosd, give all members one \
+             secret from `paxosd token` as --initial-cluster-token",
         );
     }
     document.set("api", "node_key_file", dir.node_key_file());

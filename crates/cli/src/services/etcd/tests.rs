@@ -133,23 +133,6 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
 }
 
 #[test]
-fn a_key_from_the_token_gets_a_warning_only_beside_old_data() {
-    let own_ca = "--listen-peer-urls https://h:1 --peer-cert-file c --peer-key-file k \
-                  --peer-trusted-ca-file a --initial-cluster a=https://h:1,b=https://h:2";
-    for (has_data, more, warns) in
-        [(true, THREE, true), (false, THREE, false), (true, "", false), (true, own_ca, false)]
-    {
-        let dir = tempfile::tempdir().unwrap();
-        if has_data {
-            fs::create_dir_all(dir.path().join("learner1/data")).unwrap();
-        }
-        let line = format!("--name a --data-dir {} {more}", dir.path().display());
-        let starts = [(); 2].map(|()| translated(&line).unwrap().1.contains("works again"));
-        assert_eq!(starts, [warns, false], "{has_data} {more}");
-    }
-}
-
-#[test]
 fn the_file_has_the_settings_that_variables_override() {
     let (plain, _) = translated("").unwrap();
     assert_eq!(variables::text_with_variables(&plain, &Env::new()), plain.text());

@@ -77,7 +77,7 @@ impl LinkTransport {
         // `node`.
         if trunk.secured.as_ref().is_none_or(covers)
             && let Some(link_sender) =
-                trunk.request_link(&link_headers(node, config, duplicates)?, budget)
+                trunk.request_link(&link_headers(node, address, config, duplicates)?, budget)
         {
             match timeout(config.connect_timeout, link_sender.wait_for_change(Status::Requested))
                 .await

@@ -152,6 +152,19 @@ impl Dialler {
         let node = self.node;
         let format = transport.format();
         let (incarnation, secured) = transport.peer_incarnation_and_tls();
+        // Keep the connection open while the peer is not trusted. The peer may in turn be waiting
+        // for a link from this node.
+        tokio::select! {
+            biased;
+            () = self.config.listed.until_trust_is(node, true) => {}
+            _ = transport.run(&self.stop) => return,
+            () = Box::pin(self.until_peer_moved(incarnation)) => {
+                if let Some(trunk) = transport.trunk() {
+                    trunk.close_all(&DownReason::Moved.to_string());
+                }
+                return;
+            }
+        }
         let (address, _) = self.config.listed.locate(address);
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_format_peer_count.fetch_add(is_old, Ordering::Relaxed);
@@ -165,6 +178,9 @@ impl Dialler {
             end = transport.run(&self.stop) => end,
             outdated = self.config.tls.until_outdated(secured) => DownReason::Outdated(outdated),
             () = PollOnWake::new(self.until_peer_moved(incarnation)) => DownReason::Moved,
+            () = PollOnWake::new(self.config.listed.until_trust_is(node, false)) => {
+                DownReason::Untrusted
+            }
         };
         self.current_transport.set(None);
         self.old_format_peer_count.fetch_sub(is_old, Ordering::Relaxed);

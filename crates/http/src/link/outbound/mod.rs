@@ -322,6 +322,12 @@ impl Links {
         self.transport_to(node).ok().map(|transport| transport.format())
     }
 
+    /// Returns whether `node` may be sent messages; see ADR 0084.
+    #[must_use]
+    pub fn is_trusted(&self, node: NodeId) -> bool {
+        self.config.listed.is_trusted(node)
+    }
+
     /// Returns whether the link to `node` is up and accepts frames.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {

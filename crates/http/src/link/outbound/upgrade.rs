@@ -102,7 +102,7 @@ pub(in crate::link) async fn dial(
         return Err(DialError::DuplicateWithOldPeer);
     }
     let mut request = build_upgrade_request(address, config)?;
-    request.headers_mut().extend(link_headers(node, config, duplicates)?);
+    request.headers_mut().extend(link_headers(node, address, config, duplicates)?);
     if config.listed.trunks.is_some() {
         Checks::All.write(request.headers_mut());
     }
@@ -125,9 +125,10 @@ pub(in crate::link) async fn dial(
     .await
 }
 
-/// Returns the handshake headers with which this node requests a link to `node`.
+/// Returns the handshake headers with which this node requests a link to `node` at `address`.
 pub(super) fn link_headers(
     node: NodeId,
+    address: &Address,
     config: &LinksConfig,
     duplicates: &DuplicateDetector,
 ) -> Result<HeaderMap, DialError> {
@@ -136,7 +137,7 @@ pub(super) fn link_headers(
         HeaderMap::from_iter([(UPGRADE, UPGRADE_PROTOCOL), (CALLED_NODE_HEADER, called)]);
     config.me.write(&mut headers)?;
     config.listed.write_machine_header(&mut headers);
-    config.bearer.write(&mut headers);
+    config.bearer.write_for(&config.listed.locate(address).0, &mut headers);
     duplicates.write_own_address_header(&mut headers);
     Ok(headers)
 }
@@ -220,7 +221,7 @@ fn build_upgrade_request(
         .body(Empty::new())?;
     config.me.write(request.headers_mut())?;
     config.listed.write_machine_header(request.headers_mut());
-    config.bearer.write(request.headers_mut());
+    config.bearer.write_for(&address, request.headers_mut());
     Ok(request)
 }
 

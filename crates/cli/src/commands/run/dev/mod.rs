@@ -35,6 +35,7 @@ use std::time::{Duration, Instant};
 use paxosd_config::{Config, Env};
 use paxosd_http::HttpClient;
 use paxosd_node::access::{self, Access};
+use paxosd_storage::replace_private;
 
 use self::process::Process;
 use crate::args::{DevArgs, Order};
@@ -44,7 +45,7 @@ use crate::connect::dev::control::{self, Reply, Request};
 use crate::connect::dev::folder::{self, DevFolder};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::certs;
+use crate::services::{certs, token};
 
 /// How long it may take until the ports of a killed cluster are free.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -96,6 +97,9 @@ fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failu
     let mut config = local_config_for_folder(&base, &folder)?;
     let mut processes = process::group_nodes_into_processes(&base, &config);
     let claim = folder.create_and_lock()?;
+    if config.api.node_key_file.is_empty() {
+        config.api.node_key_file = ensure_node_key(&folder)?;
+    }
     let tls_dir = folder.dir().join(folder::TLS_DIR);
     if args.tls {
         config.tls = certs::issue_for_dev_cluster(&tls_dir, &config)?;
@@ -150,6 +154,17 @@ fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failu
     ));
     drop(claim);
     ended
+}
+
+/// Creates the cluster's node key if it is missing, and returns the path of its file. With the key,
+/// commands change the members, and nodes that the configuration does not list join the cluster.
+fn ensure_node_key(folder: &DevFolder) -> Result<String, Failure> {
+    let file = folder.dir().join("node.key");
+    if !file.exists() {
+        replace_private(&file, format!("{}\n", token::generate_secret()).as_bytes())
+            .map_err(|error| Failure::io("store the key of the nodes", &error))?;
+    }
+    Ok(file.display().to_string())
 }
 
 /// Returns a client with the nodes' own credentials, so that `paxosd dev` needs no token.
