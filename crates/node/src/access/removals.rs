@@ -115,7 +115,8 @@ impl Access {
     /// Records an acceptor's valid token file, or that it has none.
     pub(super) fn observe_token_file(&self, tokens: Option<&Tokens>) {
         let mut state = self.removed_tokens.state.lock();
-        state.has_valid_file = tokens.is_some();
+        // Acceptors often share one file, so emptying it by mistake would be a majority.
+        state.has_valid_file = tokens.is_some_and(|tokens| tokens.names().next().is_some());
         if tokens.is_some_and(|tokens| state.memory.observe(&tokens.names_by_id())) {
             state.is_unsaved = true;
         }
@@ -200,4 +201,22 @@ fn load(file: &Path) -> Option<TokenMemory> {
         warn!(file = %file.display(), "the file is damaged; the removed tokens come from the log");
     }
     memory
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_http::Permission;
+
+    use super::*;
+
+    #[test]
+    fn an_empty_file_has_no_vote() {
+        let access = Access::default();
+        let has_vote_with = |text: &str| {
+            access.observe_token_file(Some(&Tokens::parse(text).unwrap()));
+            access.removed_tokens.state.lock().has_valid_file
+        };
+        assert!(has_vote_with(&Tokens::line("orders", "secret", &[Permission::Read])));
+        assert!(!has_vote_with("# no callers\n"));
+    }
 }
