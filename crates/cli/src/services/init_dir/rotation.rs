@@ -78,9 +78,11 @@ impl InitDir {
         // If the file stays, the next run ignores it, because it has the current token.
         fs::remove_file(self.admin_file(NEXT_TOKEN_FILE)).ok();
         output::print_line(&format!(
-            "{} has the new token, and the old one no longer works.\nThe machines need no new \
-             files.",
-            self.admin_file(ADMIN_TOKEN_FILE).display()
+            "{} has the new token, and the old one no longer works.\nCopy {} to every \
+             machine. Otherwise a restore of an earlier backup, without the old data, brings the \
+             old token back.",
+            self.admin_file(ADMIN_TOKEN_FILE).display(),
+            self.admin_file(TOKENS_FILE).display()
         ))
     }
 
