@@ -35,6 +35,7 @@ use tracing::warn;
 
 use super::Shared;
 use super::access::Access;
+use super::last_listed::{LastListed, Location};
 use super::start::{http_client, rng};
 
 /// The path at which a node returns the digests of its proofs, or fetches those of another node.
@@ -68,8 +69,9 @@ pub struct Verifier {
     /// The digest of the proof for commands, for each listed address that has reported one. With
     /// it, commands on a machine still work while the member on that machine is stopped.
     command_digests: Mutex<BTreeMap<Address, String>>,
-    /// Where each node was last listed.
-    last_listed: Mutex<BTreeMap<NodeId, Location>>,
+    last_listed: LastListed,
+    /// The proposers whose confirmation of an edit of the file is awaited.
+    pub(super) awaited: Mutex<BTreeSet<NodeId>>,
     /// The nodes in whose name a caller was refused. Only the first refusal of each is logged.
     logged_refusals: Mutex<BTreeSet<NodeId>>,
     /// The latest lookup for each caller and called node. It is locked while a lookup runs.
@@ -78,14 +80,6 @@ pub struct Verifier {
 
 /// When a lookup began, and its result.
 type LatestLookup = Arc<tokio::sync::Mutex<Option<(Instant, Lookup)>>>;
-
-/// Where a node is called.
-#[derive(Debug, Clone)]
-struct Location {
-    address: Address,
-    /// The path prefix of the node, if it shares its port.
-    prefix: &'static str,
-}
 
 /// What is known about the process at a node's listed address. This is the response at [`PATH`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -123,7 +117,8 @@ impl Verifier {
             proofs: Arc::new(Proofs::new(secret)),
             command_proof: OnceLock::new(),
             command_digests: Mutex::default(),
-            last_listed: Mutex::default(),
+            last_listed: LastListed::default(),
+            awaited: Mutex::default(),
             logged_refusals: Mutex::default(),
             lookups: Mutex::default(),
         }
@@ -195,9 +190,15 @@ pub(super) fn start(shared: &Arc<Shared>) {
     });
 }
 
+/// Loads what the node has stored for the verification of callers. Blocks.
+pub(super) fn load(shared: &Shared) {
+    shared.neighbours.verifier.last_listed.load(shared);
+    load_command_proof(shared);
+}
+
 /// Loads the proof for the commands on this machine, if they need one, and creates it if it is
 /// missing. It outlasts restarts, because an archiver that has read it may run for longer. Blocks.
-pub(super) fn load_command_proof(shared: &Shared) {
+fn load_command_proof(shared: &Shared) {
     let file = command_proof_file(&shared.config());
     let Some(file) = file.filter(|_| shared.me.role == Role::Client) else { return };
     let stored = NodeClaim::parse(&fs::read_to_string(&file).unwrap_or_default());
@@ -378,13 +379,14 @@ fn configured_locations(shared: &Shared) -> BTreeMap<NodeId, Location> {
     let locate = |(id, host, port): (NodeId, &String, u16)| {
         let entrance = config.peer_entrance(&shared.me.host, host, port);
         let (port, prefix) = entrance.map_or((port, ""), |it| (it.port, it.prefix));
-        (id, Location { address: Address::new(host, port), prefix })
+        (id, Location { address: Address::new(host, port), prefix: prefix.to_owned() })
     };
     seeds.chain(nodes).map(locate).collect()
 }
 
 /// Returns where `node` is listed. A member of the epoch keeps its last listed address, because the
-/// change that removes it may need its vote.
+/// change that removes it may need its vote. So does a proposer that has yet to confirm the edit
+/// that removes it.
 fn listed_location(shared: &Shared, node: NodeId) -> Option<Location> {
     if let Some(location) = configured_locations(shared).remove(&node) {
         return Some(location);
@@ -397,7 +399,8 @@ fn listed_location(shared: &Shared, node: NodeId) -> Option<Location> {
     let is_member = members
         .filter_map(|member| last_listed.get(&member))
         .any(|member| member.address == location.address);
-    is_member.then(|| location.clone())
+    let is_awaited = || shared.neighbours.verifier.awaited.lock().contains(&node);
+    (is_member || is_awaited()).then(|| location.clone())
 }
 
 /// Returns one listed node for each address, except for this process and for `caller`.
@@ -424,11 +427,15 @@ async fn recheck_claims(shared: &Shared) -> Option<()> {
     let mut configs = shared.config_changes();
     let mut claims = verifier.proofs.verified();
     let mut pause = None;
+    let mut has_new_config = true;
     loop {
         let listed = configured_locations(shared);
         let is_listed = |address: &Address| listed.values().any(|it| it.address == *address);
         verifier.command_digests.lock().retain(|address, _| is_listed(address));
         verifier.last_listed.lock().extend(listed.clone());
+        if std::mem::take(&mut has_new_config) {
+            verifier.last_listed.store(shared).await;
+        }
         let is_doubtful = |VerifiedClaim { claim, verifier }: &&VerifiedClaim| {
             let is_old = matches!(claim.evidence, Evidence::OldProcess(_));
             let is_known = listed.contains_key(&claim.node) || shared.neighbours.has(claim.node);
@@ -442,7 +449,10 @@ async fn recheck_claims(shared: &Shared) -> Option<()> {
             .collect();
         let timer = pause.get_or_insert_with(|| Box::pin(sleep(RECHECK_INTERVAL)));
         tokio::select! {
-            changed = configs.changed() => changed.ok()?,
+            changed = configs.changed() => {
+                changed.ok()?;
+                has_new_config = true;
+            }
             changed = claims.changed() => changed.ok()?,
             () = timer, if !doubtful.is_empty() => {
                 let lookups = doubtful.iter().map(|node| fresh_lookup(shared, *node));

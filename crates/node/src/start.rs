@@ -207,7 +207,7 @@ impl PreparedNode {
         // are still handled.
         let starting = shared.clone();
         let starting = shared.tracker.spawn_blocking(move || {
-            proofs::load_command_proof(&starting);
+            proofs::load(&starting);
             start_roles(&starting)
         });
         let (roles, inboxes) = starting.await.context("start the roles")??;

@@ -94,6 +94,24 @@ fn a_node_takes_part_only_while_some_file_lists_it() {
 }
 
 #[test]
+fn members_that_the_file_no_longer_lists_still_vote_after_the_others_have_restarted() {
+    without_tls("it has no credentials");
+    let mut cluster = Cluster::ten();
+    let is_deleted = |name: &String| ["acceptor2", "acceptor3"].contains(&name.as_str());
+    let mut others = cluster.names();
+    others.retain(|name| !is_deleted(name));
+    for name in &others {
+        cluster.terminate(name);
+    }
+    cluster.config.nodes.retain(|node| !is_deleted(&node.name));
+    write_config(&cluster.config, &cluster.config_file());
+    for name in &others {
+        cluster.start_node(name);
+    }
+    wait_until_it_writes(&cluster, "client1");
+}
+
+#[test]
 fn another_node_calls_back_if_the_called_node_cannot() {
     without_tls("it has no credentials");
     let mut cluster = Cluster::prepare(|_| {});

@@ -253,6 +253,8 @@ impl CoordinatorHost {
             None => file::pending_node_count(plan.as_ref(), proposer.formed()),
         };
         self.shared.metrics.members_pending(pending_count);
+        *self.shared.neighbours.verifier.awaited.lock() =
+            plan.map_or_default(|it| it.unconfirmed_by);
         self.drive(now, proposer, Coordinator::run_round);
         let is_progress =
             |effect: &Effect| matches!(effect, Effect::Event(Event::FileEdited { .. }));
