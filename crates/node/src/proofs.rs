@@ -72,8 +72,8 @@ pub struct Verifier {
     last_listed: LastListed,
     /// The proposers whose confirmation of an edit of the file is awaited.
     pub(super) awaited: Mutex<BTreeSet<NodeId>>,
-    /// The nodes in whose name a caller was refused. Only the first refusal of each is logged.
-    logged_refusals: Mutex<BTreeSet<NodeId>>,
+    /// The nodes in whose name a caller was refused, with the reasons. Each is logged only once.
+    logged_refusals: Mutex<BTreeSet<(NodeId, String)>>,
     /// The latest lookup for each caller and called node. It is locked while a lookup runs.
     lookups: Mutex<BTreeMap<(NodeId, NodeId), LatestLookup>>,
 }
@@ -239,7 +239,12 @@ async fn verify(shared: &Shared, claim: NodeClaim) -> Result<(), Problem> {
     }
     let name = shared.name_of(claim.node);
     let why = match lookup {
-        Lookup::Silent => return Err(silent_error(shared, claim.node)),
+        Lookup::Silent => {
+            if listed_location(shared, claim.node).is_none() {
+                log_first_refusal(shared, claim.node, &silence_text(shared, claim.node));
+            }
+            return Err(silent_error(shared, claim.node));
+        }
         Lookup::Unlisted if shared.config().has_derived_node_key() => {
             format!("{name} is not a member")
         }
@@ -251,12 +256,16 @@ async fn verify(shared: &Shared, claim: NodeClaim) -> Result<(), Problem> {
             format!("another process responds at the listed address of {name}")
         }
     };
-    if shared.neighbours.verifier.logged_refusals.lock().insert(claim.node) {
+    log_first_refusal(shared, claim.node, &why);
+    Err(Problem::forbidden("Not allowed").detail(why))
+}
+
+fn log_first_refusal(shared: &Shared, node: NodeId, why: &str) {
+    if shared.neighbours.verifier.logged_refusals.lock().insert((node, why.to_owned())) {
         let text = format!("refused a process that calls as a node: {why}");
         warn!("{text}");
-        shared.ring.note("gossip-refused", Some(claim.node), text);
+        shared.ring.note("gossip-refused", Some(node), text);
     }
-    Err(Problem::forbidden("Not allowed").detail(why))
 }
 
 /// Returns the result of a lookup of `node` that began after this call, and forgets the claims that
@@ -476,9 +485,22 @@ fn no_claim_error(shared: &Shared) -> Problem {
     problem.detail("only nodes make this call, and the caller is not known as a node")
 }
 
-fn silent_error(shared: &Shared, node: NodeId) -> Problem {
+/// Explains why a caller in the name of `node` can be neither verified nor refuted.
+fn silence_text(shared: &Shared, node: NodeId) -> String {
     let name = shared.name_of(node);
+    if listed_location(shared, node).is_some() {
+        return format!("no node reaches {name} at a listed address");
+    }
+    format!(
+        "{} does not list {name}, and reaches no node that does; if the members have changed, \
+         restart it with the current file, or with the current --initial-cluster and \
+         --initial-cluster-state existing",
+        shared.me.name
+    )
+}
+
+fn silent_error(shared: &Shared, node: NodeId) -> Problem {
     Problem::unavailable("The calling node is not verified", Duration::from_secs(1))
-        .detail(format!("no node reaches {name} at a listed address"))
+        .detail(silence_text(shared, node))
         .outcome(Outcome::NotApplied)
 }
