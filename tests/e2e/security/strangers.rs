@@ -112,6 +112,20 @@ fn members_that_the_file_no_longer_lists_still_vote_after_the_others_have_restar
 }
 
 #[test]
+fn a_stranger_cannot_tell_a_lone_machine_that_it_is_a_second_cluster() {
+    without_tls("it has no credentials");
+    let cluster = Cluster::machines_with(|config| config.nodes.truncate(4));
+    let claim = json!({ "epoch": null, "is_restored": true });
+    let json_type = ["content-type: application/json"];
+    for (node, path) in [("proposer1", "/members/epoch"), ("learner1", "/peer/takeover")] {
+        let (port, path) = cluster.entrance(node, path);
+        let response = raw::call(port, "POST", &path, &json_type, claim.to_string().as_bytes());
+        assert_eq!(response.status, 200, "{path}: {}", response.body);
+    }
+    assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
+}
+
+#[test]
 fn another_node_calls_back_if_the_called_node_cannot() {
     without_tls("it has no credentials");
     let mut cluster = Cluster::prepare(|_| {});

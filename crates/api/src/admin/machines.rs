@@ -105,7 +105,7 @@ impl MembersService {
         let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_BODY_LIMIT };
         let KnownEpoch { epoch, is_restored } =
             parse_object(&read_json(&mut request, &limit).await?)?;
-        if is_restored {
+        if is_restored && (caller == Some(Caller::Node) || certificate.is_some()) {
             epochs::on_restored_peer(&self.shared);
         }
         let matches_certificate = |entry: &Entry| {
@@ -140,8 +140,9 @@ impl AdminService {
     /// this machine has.
     pub(crate) fn answer_takeover(&self, request: &Request<Incoming>) -> HttpResult {
         let certificate = check_caller_is_machine(&self.shared, request)?;
-        let is_node = self.shared.access.guard().admit(Needs::Node, request).is_ok();
-        let reply = takeover::answer(&self.shared, is_node, is_node || certificate.is_some());
+        let caller = self.shared.access.guard().admit(Needs::Node, request).ok();
+        let is_proven = caller == Some(Caller::Node) || certificate.is_some();
+        let reply = takeover::answer(&self.shared, caller.is_some(), is_proven);
         let is_starting = || {
             Problem::unavailable("Not formed", Duration::from_secs(1))
                 .detail("it reads its directory")
