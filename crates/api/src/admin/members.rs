@@ -217,8 +217,10 @@ impl MembersService {
         if is_authenticated || self.shared.config().api.admin_calls {
             return Ok(());
         }
-        Err(Problem::forbidden("Changes of the cluster are switched off over HTTP")
-            .hint("set api.admin_calls: true in the configuration of the proposers, or use tokens"))
+        Err(Problem::forbidden("Changes of the cluster are switched off over HTTP").hint(
+            "send the node key (data/node.key with `paxosd dev`) or an administrator's token; \
+             api.admin_calls: true lets anybody do this",
+        ))
     }
 
     /// Returns the proposer's epoch and status. Fails with 503 before the cluster has formed.
