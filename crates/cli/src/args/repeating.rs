@@ -18,7 +18,7 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         ("users", "rotate") => {
             "Safe with --finish. Otherwise it ends the token that it printed last."
         }
-        ("keys", "compact") | ("leases" | "users", "revoke") => {
+        ("keys", "compact") | ("leases", "revoke") | ("users", "revoke" | "readmit") => {
             "Safe. It may be refused if the first run has worked."
         }
         ("leases", "renew" | "prune") | ("scrub", _) => "Safe.",
@@ -31,6 +31,7 @@ pub(super) fn rerun_advice(line: &str) -> Option<&'static str> {
         }
         ("recover", _) => "Safe: it refuses a directory that has data.",
         ("token", _) => "Each run can make another token.",
+        ("login", _) => "Safe: each run makes another login.",
         ("certs", _) => "Each run can make new certificates.",
         ("dev" | "run" | "etcd" | "controller", "") | ("archive", "run") => {
             "Safe once the first run has ended."
