@@ -431,12 +431,16 @@ fn client_without_credentials(shared: &Shared) -> HttpClient {
 
 /// Records the listed addresses, and verifies the claims of old processes and unlisted nodes again.
 /// Sleeps while there are no such claims.
+///
+/// The proof of a client node that was deleted from `nodes:` stays valid until its process ends,
+/// because callers may be sent there until it has been stopped.
 async fn recheck_claims(shared: &Shared) -> Option<()> {
     let verifier = &shared.neighbours.verifier;
     let mut configs = shared.config_changes();
     let mut claims = verifier.proofs.verified();
     let mut pause = None;
     let mut has_new_config = true;
+    let mut clients = BTreeSet::new();
     loop {
         let listed = configured_locations(shared);
         let is_listed = |address: &Address| listed.values().any(|it| it.address == *address);
@@ -444,10 +448,15 @@ async fn recheck_claims(shared: &Shared) -> Option<()> {
         verifier.last_listed.lock().extend(listed.clone());
         if std::mem::take(&mut has_new_config) {
             verifier.last_listed.store(shared).await;
+            let config = shared.config();
+            let single = config.with_role(Role::Client).filter(|_| config.machines.is_empty());
+            clients.extend(single.map(|client| client.id));
         }
         let is_doubtful = |VerifiedClaim { claim, verifier }: &&VerifiedClaim| {
             let is_old = matches!(claim.evidence, Evidence::OldProcess(_));
-            let is_known = listed.contains_key(&claim.node) || shared.neighbours.has(claim.node);
+            let is_known = listed.contains_key(&claim.node)
+                || clients.contains(&claim.node)
+                || shared.neighbours.has(claim.node);
             *verifier == shared.me.id && (is_old || !is_known)
         };
         let doubtful: BTreeSet<NodeId> = claims

@@ -126,6 +126,21 @@ fn a_stranger_cannot_tell_a_lone_machine_that_it_is_a_second_cluster() {
 }
 
 #[test]
+fn a_client_node_that_is_deleted_from_the_file_serves_until_it_stops() {
+    without_tls("it has no credentials");
+    let mut cluster = Cluster::ten();
+    let client = cluster.node_caller("client1");
+    let deleted = cluster.node_caller("client2");
+    cluster.config.nodes.retain(|node| !["client2", "learner2"].contains(&node.name.as_str()));
+    write_config(&cluster.config, &cluster.config_file());
+    // The learner was deleted in the same edit, so its end shows that the proofs were checked.
+    for name in ["proposer1", "proposer2", "proposer3", "learner1"] {
+        cluster.wait_logged(name, "are not accepted any more");
+    }
+    assert_eq!([client, deleted].map(|it| it.send("a").unwrap().status), [200; 2]);
+}
+
+#[test]
 fn another_node_calls_back_if_the_called_node_cannot() {
     without_tls("it has no credentials");
     let mut cluster = Cluster::prepare(|_| {});
