@@ -2,16 +2,9 @@
 //!
 //! Each restore starts a new *history* of the list, and responses carry the id of their history.
 //! When that id changes, the reader checks that the last value that it read is still there. A copy
-//! of the volumes keeps the id, so the reader also checks after each pause between two pages.
-
-use std::time::Duration;
-
-use tokio::time::Instant;
+//! of the volumes keeps the id, so the reader also checks whenever it gets new values.
 
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
-
-/// No cluster is stopped, put back to a copy of its volumes, and started again within this time.
-const PAUSE_WITHOUT_CHECK_MAX: Duration = Duration::from_millis(500);
 
 /// Identifies the last value that a reader has read, by its index and its unique request id.
 #[derive(Debug, Clone)]
@@ -22,13 +15,11 @@ pub(crate) struct LastReadValue {
     /// Responses carry a history id, which changes each time that the cluster is restored. This is
     /// the latest such id under which the value was found in the list.
     verified_history: Option<String>,
-    /// When the reader got the value.
-    read_at: Instant,
 }
 
 impl LastReadValue {
-    pub(crate) fn new(index: u64, request_id: String) -> Self {
-        Self { index, request_id, verified_history: None, read_at: Instant::now() }
+    pub(crate) const fn new(index: u64, request_id: String) -> Self {
+        Self { index, request_id, verified_history: None }
     }
 
     /// Returns the position of the page's last value. `None` if the page is empty, or comes from a
@@ -43,12 +34,9 @@ impl LastReadValue {
         self.index + 1 == index
     }
 
-    /// Checks that the list has no other value at this index, if the reader has paused since it
-    /// read the value. Call this once a node has returned a later value.
-    pub(crate) async fn verify_after_pause(&self, client: &Client) -> Result<()> {
-        if self.read_at.elapsed() <= PAUSE_WITHOUT_CHECK_MAX {
-            return Ok(());
-        }
+    /// Checks that the list has no other value at this index. Call this once a node has returned a
+    /// later value.
+    pub(crate) async fn verify_is_unchanged(&self, client: &Client) -> Result<()> {
         match Self::read_page_at(self.index, client, true).await {
             Ok(page) if page.last_request_id.as_ref().is_some_and(|id| *id != self.request_id) => {
                 Err(self.replaced_error())

@@ -329,7 +329,7 @@ impl Values {
             if let Some(last) = &self.last_read_value
                 && page.as_ref().is_ok_and(|page| page.last_request_id.is_some())
             {
-                page = last.verify_after_pause(&self.client).await.and(page);
+                page = last.verify_is_unchanged(&self.client).await.and(page);
             }
             let Err(error) = page else {
                 self.outage.record_success(&self.client);
