@@ -204,8 +204,9 @@ impl Piece {
 }
 
 /// Implements [`Encodable`] for structs. A struct is encoded as its fields, in the listed order.
+/// The fields of a tuple struct are listed by their numbers.
 macro_rules! encode_structs {
-    ($($type:ident { $($field:ident),* })*) => {$(
+    ($($type:ident { $($field:tt),* })*) => {$(
         impl Encodable for $type {
             fn encoded_size(&self) -> usize {
                 0 $(+ self.$field.encoded_size())*

@@ -27,6 +27,7 @@ encode_structs! {
     Powers { administer, backup, monitor }
     Login { token, generation, expires_ms }
     Fetched { digest, table, logins }
+    Removals { 0 }
     Removal { round, successor, name }
     SeenToken { name, round, presence }
     TokenMemory { removals, seen }
@@ -179,19 +180,5 @@ impl<T: Encodable + Clone> Encodable for OrdMap<TokenHash, T> {
         let values: Vec<T> = from.take()?;
         let is_valid = tokens.len() == values.len() && tokens.is_sorted_by(|one, next| one < next);
         is_valid.then(|| tokens.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
-    }
-}
-
-impl Encodable for Removals {
-    fn encoded_size(&self) -> usize {
-        self.0.encoded_size()
-    }
-
-    fn put(&self, out: &mut impl BufMut) {
-        self.0.put(out);
-    }
-
-    fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.take().map(Self)
     }
 }

@@ -11,6 +11,7 @@ use crate::watch::{Charge, FromHub, Match, Outline, Piece, StreamId, ToHub, Watc
 messages! { ToHub FromHub }
 
 encode_structs! {
+    StreamId { 0 }
     WatchId { stream, number }
     Match { event, watches }
     Charge { stream, bytes }
@@ -31,20 +32,6 @@ encode_enums! {
     Piece {
         1 = Begin { revision, encoded_len }, 2 = Events(events), 3 = Outline(outline),
         4 = Value(bytes), 5 = End
-    }
-}
-
-impl Encodable for StreamId {
-    fn encoded_size(&self) -> usize {
-        self.0.encoded_size()
-    }
-
-    fn put(&self, out: &mut impl BufMut) {
-        self.0.put(out);
-    }
-
-    fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        from.take().map(Self)
     }
 }
 
