@@ -215,10 +215,7 @@ async fn refresh_users_and_authorize(
     request: &mut Request<Incoming>,
 ) -> Result<Admission, Denial> {
     let login = shared.access.guard().unknown_login(request);
-    let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
-    let wait_max = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
-    let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
-        && !demands_leader(Format::of(request.headers()), request.headers());
+    let (wait_max, waits_out_outage) = lookup_limits(shared, route, request);
     let confirmed = confirm_users_patiently(shared, (login, wait_max), waits_out_outage).await;
     confirmed.map_err(|error| users_refresh_error(shared, error, route.endpoint, request))?;
     let guard = guard_receiver.borrow_and_update().clone();
@@ -246,10 +243,7 @@ async fn await_removals_and_authorize(
     } else if request.method().is_safe() && matches!(is_linearizable(query), Ok(false)) {
         timeout(USERS_REFRESH_TIMEOUT, known(RemovalsKnown::Stale)).await.ok();
     } else {
-        let wait_max = timeout_of(&shared.config(), query).unwrap_or(Duration::MAX);
-        let wait_max = wait_max.min(shared.client_timeout());
-        let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
-            && !demands_leader(Format::of(request.headers()), request.headers());
+        let (wait_max, waits_out_outage) = lookup_limits(shared, route, request);
         let confirmed = async {
             while shared.unless_cut_off(known(RemovalsKnown::Confirmed)).await.is_none()
                 && waits_out_outage
@@ -264,6 +258,20 @@ async fn await_removals_and_authorize(
     }
     let guard = guard_receiver.borrow_and_update().clone();
     authorize_or_report_denial(shared, &guard, route, request).await
+}
+
+/// Returns how long `request` may wait for a lookup of users or removed tokens, and whether it
+/// keeps waiting during an outage.
+fn lookup_limits(
+    shared: &Shared,
+    route: RouteTarget,
+    request: &Request<Incoming>,
+) -> (Duration, bool) {
+    let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
+    let wait_max = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
+    let waits_out_outage = matches!(route.endpoint, Endpoint::Etcd(_))
+        && !demands_leader(Format::of(request.headers()), request.headers());
+    (wait_max, waits_out_outage)
 }
 
 /// Returns the error for a call that failed because this node could not update its copy of the user
