@@ -1,10 +1,11 @@
-//! Generates tokens and node keys, and adds callers to a token file.
+//! Generates tokens and node keys, reads token files, and adds callers to them.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 
 use paxosd_http::access::Tokens;
+use paxosd_node::access::NamedFile;
 use uuid::Uuid;
 
 use crate::output::exit::{Exit, Failure};
@@ -17,6 +18,16 @@ const TOKEN_FILE_HEADER: &str = "\
 # may: read (values, and the state of the nodes), write, administer, backup, monitor
 # prefixes, read_prefixes: the only keys that the caller reaches
 ";
+
+/// Returns the text and the entries of the token file `file`.
+pub(crate) fn read_token_file(file: &Path) -> Result<(String, Tokens), Failure> {
+    let path = file.display().to_string();
+    let text = NamedFile::new("", &path, None).text();
+    let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
+    let tokens = Tokens::parse(&text)
+        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
+    Ok((text, tokens))
+}
 
 /// Generates a random token or key.
 pub(crate) fn generate_secret() -> String {

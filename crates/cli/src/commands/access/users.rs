@@ -6,8 +6,7 @@ use std::path::Path;
 use hyper::Method;
 use paxosd_client::internal::{Call, Effect};
 use paxosd_config::Env;
-use paxosd_http::access::{Entry, Tokens};
-use paxosd_node::access::NamedFile;
+use paxosd_http::access::Entry;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -17,7 +16,7 @@ use crate::connect::connect;
 use crate::output::changes::write_error_mapper;
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, EMPTY_CELL, Table, escape_for_display};
-use crate::services::token::generate_secret;
+use crate::services::token::{generate_secret, read_token_file};
 
 /// The response to the calls below `/users`.
 #[derive(Deserialize)]
@@ -153,10 +152,8 @@ async fn readmit(
     gateways: &GatewayArgs,
     env: &Env,
 ) -> Result<(), Failure> {
-    let path = file.display().to_string();
-    let text = NamedFile::new("", &path, None).text();
-    let tokens = Tokens::parse(&text.map_err(|error| Failure::new(Exit::Error, error))?)
-        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
+    let (_, tokens) = read_token_file(file)?;
+    let path = file.display();
     let id_of = |name: &String| {
         tokens.id_of(name).ok_or_else(|| {
             Failure::new(Exit::Usage, format!("{path} has no caller `{}`", name.escape_debug()))

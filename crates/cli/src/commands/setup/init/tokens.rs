@@ -12,14 +12,14 @@ use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
 use paxosd_core::kv::users::Removals;
 use paxosd_core::types::Role;
 use paxosd_http::HttpClient;
-use paxosd_http::access::{Entry, Tokens};
-use paxosd_node::access::NamedFile;
+use paxosd_http::access::Entry;
 
 use crate::connect::config::endpoint_of;
 use crate::output;
 use crate::output::exit::{Exit, Failure};
 use crate::process::block_on;
 use crate::services::init_dir::{ADMIN_TOKEN_FILE, InitDir, TOKENS_FILE};
+use crate::services::token::read_token_file;
 
 /// The request for a node's short state, which has the digest of its token file.
 const STATE_PATH: &str = "/view-logs?limit=0&brief=true";
@@ -71,7 +71,7 @@ pub(super) fn check_before_adding(
 /// wrong.
 pub(super) fn check_before_restoring(dir: &InitDir, config: &Config) -> Result<(), Failure> {
     let Ok(Comparison::Different(machines)) = compare(dir, config, None) else { return Ok(()) };
-    let (_, mut tokens) = read_admin_tokens(dir)?;
+    let (_, mut tokens) = read_token_file(&dir.admin_file(TOKENS_FILE))?;
     let client = dir.client(config, &Env::new())?;
     let requests =
         config.with_role(Role::Client).map(|node| ask_for_removals(&client, config, node));
@@ -111,7 +111,7 @@ fn compare(dir: &InitDir, config: &Config, skipped: Option<&str>) -> Result<Comp
     if config.api.tokens_file.is_empty() {
         return Ok(Comparison::Same);
     }
-    let (text, tokens) = read_admin_tokens(dir)?;
+    let (text, tokens) = read_token_file(&dir.admin_file(TOKENS_FILE))?;
     // A machine that refuses the administrator's token has other tokens, if this file lists it.
     let lists_own_token = fs::read_to_string(dir.admin_file(ADMIN_TOKEN_FILE))
         .is_ok_and(|token| text.contains(&Entry::hash_of(token.trim())));
@@ -137,16 +137,6 @@ fn compare(dir: &InitDir, config: &Config, skipped: Option<&str>) -> Result<Comp
         (true, true) => Comparison::Same,
         (true, false) => Comparison::Unknown,
     })
-}
-
-/// Returns the text and the entries of the token file in `admin`.
-fn read_admin_tokens(dir: &InitDir) -> Result<(String, Tokens), Failure> {
-    let path = dir.admin_file(TOKENS_FILE).display().to_string();
-    let text = NamedFile::new("", &path, None).text();
-    let text = text.map_err(|error| Failure::new(Exit::Error, error))?;
-    let tokens = Tokens::parse(&text)
-        .map_err(|error| Failure::new(Exit::Error, format!("{path}: {error}")))?;
-    Ok((text, tokens))
 }
 
 async fn ask_for_removals(
