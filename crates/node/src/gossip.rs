@@ -499,7 +499,8 @@ impl Task {
     }
 
     /// Returns whether only gossip names `address`, and the node there has not shown that it
-    /// belongs to the cluster. Its replies would keep a stranger known, and would be believed.
+    /// belongs to the cluster. Calling it would keep that node in the view, and its replies would
+    /// be merged without a check.
     fn is_untrusted_address(&self, address: &Address) -> bool {
         let mut members = self.service.gossip.members();
         members.find(|(node, _)| node.address == *address).is_some_and(|(node, _)| {

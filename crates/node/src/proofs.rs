@@ -47,7 +47,8 @@ const CALL_BACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the listed address may stay silent before other nodes are asked to call it.
 const ASK_OTHERS_AFTER: Duration = Duration::from_millis(500);
 
-/// The least time between two lookups of one node. It bounds the calls that strangers can cause.
+/// The least time between two lookups of one node. It bounds the calls that unverified callers can
+/// cause.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Like [`LOOKUP_INTERVAL`], for a node that is not listed here. Its lookup calls all other nodes.
