@@ -204,7 +204,10 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
     cluster.poll("the removed token is refused", || {
         (status(port, "POST", "/send", WRITER) == 401).then_some(())
     });
-    assert_eq!(status(port, "POST", "/send", TOKEN), 403);
+    // The removal can arrive through the log, before client1 has applied its own file.
+    cluster.poll("the other token has lost its permission", || {
+        (status(port, "POST", "/send", TOKEN) == 403).then_some(())
+    });
 }
 
 #[test]
