@@ -107,6 +107,19 @@ expect() { [[ $output == *"$1"* ]] || fail "\"$1\" is not in: $output"; }
 # paxosd_in NODE ARGUMENT...: as the documents call it.
 paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
 
+# node_key SECRET OPTION...
+node_key() { kubectl get secret "$@" -o 'jsonpath={.data.token}' | base64 --decode; }
+
+# expect_closed ADDRESS: this proposer lets no caller without credentials change the members, or
+# gossip as a node of the last release.
+expect_closed() {
+    local call=(curl --silent --no-fail --noproxy '*' -o /dev/null -w '%{http_code}' -H 'content-type: application/json')
+    soon 403 "${call[@]}" "http://$1/members/apply" -d '{}'
+    soon 403 "${call[@]}" "http://$1/members" -d '{"acceptors": ["nobody"]}'
+    soon 403 "${call[@]}" "http://$1/gossip" -H 'paxos-node: 1' -H 'paxos-incarnation: 7' \
+        -d '{"sender_id": 1, "leader": {"proposal_number": 101, "leader_id": 1}}'
+}
+
 all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
 
 # deploy CODE OPTION...: the script ends with this code. Sets `output`.

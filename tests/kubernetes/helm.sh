@@ -141,11 +141,27 @@ roll_back_too_far() {
     kubectl exec trial-1 -- paxosd keys put shape round
 }
 
+apply_the_rendered_chart_twice() {
+    local key render=(helm template twice k8s/chart --show-only templates/node-key.yaml)
+    "${render[@]}" | kubectl apply -f -
+    soon . node_key twice-node-key
+    key=$(node_key twice-node-key)
+    "${render[@]}" | kubectl apply -f -
+    [[ $(node_key twice-node-key) == "$key" ]] || fail 'the second apply has changed the node key'
+    output=$(jq -n --arg token "$key" '{apiVersion: "authentication.k8s.io/v1", kind: "TokenReview", spec: {$token}}' |
+        kubectl create -f - -o 'jsonpath={.status.error}')
+    expect 'marked invalid'
+    "${render[@]}" | kubectl delete --ignore-not-found -f -
+}
+
 # Without TLS and tokens: the changes that go wrong, or leave no majority of the old machines.
 try_a_plain_cluster() {
+    local key
     shown 'helm install trial k8s/chart --wait'
     expect_members trial 3
     kubectl exec trial-1 -- paxosd keys put colour blue
+    expect_closed "$(address_of trial):6001/proposer"
+    key=$(node_key trial-node-key)
     # The new pods find no host.
     kubectl cordon machine{1,2,3}
     upgrade trial --set machines=5
@@ -155,7 +171,9 @@ try_a_plain_cluster() {
     expect_members trial 3
     upgrade trial --set machines=1 --wait
     expect_members trial 1
+    [[ $(node_key trial-node-key) == "$key" ]] || fail 'an upgrade has changed the node key'
     uninstall trial
+    apply_the_rendered_chart_twice
     helm install trial k8s/chart --set machines=1 --wait
     soon blue kubectl exec trial-1 -- paxosd keys get colour
     kubectl delete pvc data-trial-{2,3}
@@ -182,6 +200,7 @@ upgrade_the_released_chart() {
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3
+    expect_closed "$(address_of trial):6001/proposer"
     kubectl delete pvc/data-trial-2 pod/trial-2
     expect_members trial 3
     refused 'tokens need three upgrades' upgrade trial --set tokensSecret=trial-tokens,config.api.tokens_file=

@@ -45,13 +45,15 @@ read -r _ version _ < <("$paxosd" --version)
 grep -qxF "appVersion: $version" k8s/chart/Chart.yaml || die "Chart.yaml is not for $version"
 
 cases=0
-accepts 'admin_calls: true'
+accepts 'name: paxos'
+! grep admin_calls "$rendered/cluster.yaml" || die 'any caller could remove machines'
+[[ $(render) == "$(render)" ]] || die 'rendering the chart again would change a Secret'
+[[ $(pod_template) == *generated.key*-node-key* ]] || die 'the machines have no node key'
 accepts 'admin_calls: false' --set machines=1,config.api.admin_calls=false,monitoring.enabled=true
 accepts node_key_file --set machines=1,tokensSecret=tokens,config=null
 accepts node_key_file --set machines=1,tokensSecret=both,tlsSecret=both,config.tls.mode=optional
 accepts 'max_bytes: 2147483648' --values tests/manifests/chart-values.yaml \
     --set-file monitoring.alerts=k8s/monitoring/alerts.yaml,monitoring.dashboard=k8s/monitoring/dashboard.json
-! grep admin_calls "$rendered/cluster.yaml" || die 'a cluster with tokens needs no admin_calls'
 accepts 'name: store' --set fullnameOverride=store,restore.from=/backup/file,restore.claim=backups
 "$python" tests/manifests/validate.py "$rendered/chart.yaml"
 

@@ -113,7 +113,10 @@ securityContext:
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
-{{/* The volume for /etc/paxosd, with the configuration and the credentials of the machines. */}}
+{{/*
+The volume for /etc/paxosd, with the configuration and the credentials of the machines. A hook sets
+`isHook`, because it may run before the Secret of node-key.yaml exists.
+*/}}
 {{- define "paxosd.files" -}}
 - name: config
   projected:
@@ -123,4 +126,15 @@ terminationMessagePolicy: FallbackToLogsOnError
       {{- range list .Values.tlsSecret .Values.tokensSecret | compact | uniq }}
       - secret: {name: {{ quote . }}}
       {{- end }}
+      {{- if not .Values.tokensSecret }}
+      - secret:
+          name: {{ include "paxosd.name" . }}-node-key
+          items: [{key: token, path: generated.key}]
+          optional: {{ default false .isHook }}
+      {{- end }}
+{{- end }}
+
+{{/* The variable that names the key of node-key.yaml, as an item of `env`. */}}
+{{- define "paxosd.nodeKeyVariable" -}}
+{name: PAXOSD_DEFAULT_NODE_KEY_FILE, value: {{ ternary "/etc/paxosd/generated.key" "" (empty .Values.tokensSecret) | quote }}}
 {{- end }}

@@ -31,6 +31,7 @@ spec:
         - name: PAXOSD_NAME
           valueFrom:
             fieldRef: {fieldPath: metadata.name}
+        - {{ include "paxosd.nodeKeyVariable" . }}
       ports:
         - {name: client, containerPort: 6001}
         - {name: peer, containerPort: 7001}

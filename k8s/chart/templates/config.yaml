@@ -22,10 +22,6 @@
     {{- $_ := set $api "node_key_file" "/etc/paxosd/node.key" }}
   {{- end }}
 {{- end }}
-{{- if not (dig "api" "tokens_file" .Values.tokensSecret $own) }}
-  {{- /* The Job of shrink.yaml must be allowed to remove members. */}}
-  {{- $_ := set $api "admin_calls" true }}
-{{- end }}
 {{- if .Values.archiver.enabled }}
   {{- $_ := set $config "backup" (dict "max_age_s" 120) }}
 {{- end -}}

@@ -58,13 +58,14 @@ spec:
         - name: paxosd
           {{- include "paxosd.container" . | nindent 10 }}
           args: [members, remove, --timeout-ms=60000{{ range $leaving }}, {{ $role }}{{ . }}{{ end }}]
+          env: [{{ include "paxosd.nodeKeyVariable" . }}]
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {memory: 256Mi}
           volumeMounts:
             - {name: config, mountPath: /etc/paxosd, readOnly: true}
       volumes:
-        {{- include "paxosd.files" . | nindent 8 }}
+        {{- include "paxosd.files" (dict "Values" .Values "Release" .Release "isHook" true) | nindent 8 }}
 {{- end }}
 {{- end }}
 {{- end }}
