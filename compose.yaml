@@ -23,22 +23,28 @@ x-node: &node
 # The directory, not the file: a mounted file would stay the old one when an editor replaces it.
 x-config: &config ./config:/etc/paxosd:ro
 
+# A node without a volume keeps only the proof with which commands in its container change the members.
+x-scratch: &scratch /var/lib/paxosd:uid=65532,mode=700,size=1m
+
 services:
   proposer1:
     <<: *node
     environment: {PAXOSD_NAME: proposer1}
     ports: ["127.0.0.1:3001:3001", "127.0.0.1:8001:8000"]
     volumes: [*config]
+    tmpfs: [*scratch]
   proposer2:
     <<: *node
     environment: {PAXOSD_NAME: proposer2}
     ports: ["127.0.0.1:3002:3002", "127.0.0.1:8002:8000"]
     volumes: [*config]
+    tmpfs: [*scratch]
   proposer3:
     <<: *node
     environment: {PAXOSD_NAME: proposer3}
     ports: ["127.0.0.1:3003:3003", "127.0.0.1:8003:8000"]
     volumes: [*config]
+    tmpfs: [*scratch]
 
   # What an acceptor has promised and accepted must outlive it, as must what a learner has learned.
   # Proposers and clients keep nothing.
@@ -73,11 +79,13 @@ services:
     environment: {PAXOSD_NAME: client1}
     ports: ["127.0.0.1:6001:6001", "127.0.0.1:8009:8000"]
     volumes: [*config]
+    tmpfs: [*scratch]
   client2:
     <<: *node
     environment: {PAXOSD_NAME: client2}
     ports: ["127.0.0.1:6002:6002", "127.0.0.1:8010:8000"]
     volumes: [*config]
+    tmpfs: [*scratch]
 
 networks:
   paxos:

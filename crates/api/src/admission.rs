@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use paxosd_core::kv::Refusal;
 use paxosd_core::types::Role;
 use paxosd_etcd::Rpc;
-use paxosd_http::access::{Admission, CHECKS_USERS, Denial};
+use paxosd_http::access::{Admission, CHECKS_USERS, Denial, NodeClaim};
 use paxosd_http::body::is_ndjson;
 use paxosd_http::{Caller, Guard, Needs, Problem, Query, link};
 use paxosd_node::Shared;
@@ -32,7 +32,7 @@ use tracing::info;
 
 use super::etcd::{Format, demands_leader};
 use super::request::{is_linearizable, timeout_of};
-use super::routes::{ADMINISTER, Endpoint, RouteTarget};
+use super::routes::{ADMINISTER, Endpoint, READ, READ_KEYS, RouteTarget};
 use super::{audit, options, proofs, root_password};
 
 /// How long to wait for an update of this node's copy of the user table, in a call that must also
@@ -81,12 +81,14 @@ pub(super) async fn admit(
                 .await?
         }
     };
-    if admission.needs_address_proof
-        && !shared.neighbours.verifier.proofs.accepts(request.headers())
-        && !proofs::may_run_unchecked(shared, endpoint, Query::of(request.uri()))
-        && let Err(problem) = Box::pin(proofs::check(shared, &admission, request)).await
-    {
-        return Err(Box::pin(report_denial(shared, route, request, problem.into())).await);
+    if admission.needs_address_proof {
+        admission.claim = NodeClaim::read(request.headers());
+        if !proofs::is_verified(shared, &admission)
+            && !proofs::may_run_unchecked(shared, endpoint, Query::of(request.uri()))
+            && let Err(problem) = Box::pin(proofs::check(shared, &admission, request)).await
+        {
+            return Err(Box::pin(report_denial(shared, route, request, problem.into())).await);
+        }
     }
     if shared.access.may_be_removed(&admission) {
         admission =
@@ -162,7 +164,7 @@ const fn revocation_check_of(endpoint: Endpoint) -> RevocationCheck {
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
         | E::UsersSupport | E::StoreSummary | E::TakeEpoch | E::Top | E::OwnLoad | E::ListSizes
-        | E::TokenReport | E::RemovedTokens
+        | E::TokenReport | E::RemovedTokens | E::TakeTickets
         | E::Etcd(
             Rpc::MemberList | Rpc::Status | Rpc::Alarm | Rpc::Defragment
         ) => RevocationCheck::LocalCopy,
@@ -236,8 +238,12 @@ async fn await_removals_and_authorize(
     let known = |level| shared.access.until_removals_known(level);
     let query = Query::of(request.uri());
     let check = revocation_check_of(route.endpoint);
-    if check == RevocationCheck::LocalCopy
-        || check == RevocationCheck::Confirm && shared.me.role != Role::Client
+    let only_reads = request.method().is_safe()
+        || matches!(route.needs, READ | READ_KEYS)
+        || route.endpoint == Endpoint::Etcd(Rpc::Snapshot);
+    let may_need_quorum =
+        shared.me.role == Role::Client || shared.me.role == Role::Proposer && !only_reads;
+    if check == RevocationCheck::LocalCopy || check == RevocationCheck::Confirm && !may_need_quorum
     {
         timeout(USERS_REFRESH_TIMEOUT, known(RemovalsKnown::FromFile)).await.ok();
     } else if request.method().is_safe() && matches!(is_linearizable(query), Ok(false)) {
@@ -250,8 +256,10 @@ async fn await_removals_and_authorize(
                 && shared.wait_out_break().await
             {}
         };
-        // A node that is cut off refuses the calls that need a quorum, with a more useful error.
-        if timeout(wait_max, confirmed).await.is_err() && !shared.is_cut_off() {
+        timeout(wait_max, confirmed).await.ok();
+        // A node that is cut off may serve a read from an old state. A write could wait there, and
+        // be applied when the leader returns.
+        if !shared.access.are_removals_confirmed() && !(only_reads && shared.is_cut_off()) {
             let error = CallError::LookupFailed(Some(REMOVALS_UNCONFIRMED_MESSAGE.to_owned()));
             return Err(users_refresh_error(shared, error, route.endpoint, request).into());
         }

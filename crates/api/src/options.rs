@@ -133,7 +133,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<Rules> {
         | E::Takeover | E::Deliveries | E::Base | E::Increment | E::Retire | E::LookUpKeys
         | E::ScanRange | E::RebuildResult | E::SaveKeys | E::StoreSummary | E::ListSizes
         | E::WatchKeys | E::OpenChannel | E::OwnLoad | E::UsersSupport
-        | E::TokenReport | E::Proof => return None,
+        | E::TokenReport | E::Proof | E::TakeTickets => return None,
     })
 }
 

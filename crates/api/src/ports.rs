@@ -267,7 +267,7 @@ impl Service for PortService {
                 &mut response,
                 guard_receiver,
                 admission,
-                &self.shared.tracker,
+                &self.shared,
             );
         }
         if let Some(origin) = origin {

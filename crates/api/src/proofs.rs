@@ -6,10 +6,11 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::types::NodeId;
 use paxosd_http::access::Admission;
-use paxosd_http::body::json;
+use paxosd_http::body::{json, parse_object};
 use paxosd_http::{Problem, Query};
 use paxosd_node::{Shared, proofs};
 
+use super::request::read_node_call_body;
 use super::response::HttpResult;
 use super::routes::Endpoint;
 
@@ -23,6 +24,12 @@ pub(super) async fn check(
         proofs::check(shared, request.headers()).await?;
     }
     Ok(())
+}
+
+/// Returns whether the caller needs no address proof, or has one that is already verified.
+pub(super) fn is_verified(shared: &Shared, admission: &Admission) -> bool {
+    !admission.needs_address_proof
+        || admission.claim.is_some_and(|claim| proofs::is_verified(shared, claim))
 }
 
 /// Returns whether the handler of `endpoint` may run although the caller's proof is unchecked.
@@ -55,4 +62,11 @@ pub(super) async fn answer(shared: &Shared, query: Query<'_>) -> HttpResult {
     };
     let lookup = proofs::answer(shared, node("of")?, node("for")?, query.flag("relay", false)?);
     Ok(json(StatusCode::OK, &lookup.await))
+}
+
+/// Handles `POST /peer/tickets`.
+pub(super) async fn receive_tickets(shared: &Shared, mut request: Request<Incoming>) -> HttpResult {
+    let body = read_node_call_body(&shared.config(), &mut request).await?;
+    proofs::tickets::receive(shared, &parse_object(&body)?)?;
+    Ok(json(StatusCode::OK, &serde_json::json!({})))
 }

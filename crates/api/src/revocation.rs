@@ -13,9 +13,9 @@ use paxosd_http::access::Admission;
 use paxosd_http::body::BodyError;
 use paxosd_http::{Body, Guard, Problem, grpc};
 use paxosd_node::client::problem::RETRY;
+use paxosd_node::{Shared, proofs};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tokio_util::task::TaskTracker;
 
 /// How long a running call may continue after its caller was revoked. Most writes finish within
 /// this time, so their outcome is not left unknown.
@@ -27,10 +27,7 @@ pub(super) const REVOKED_ERROR_TEXT: &str = "the permissions of the caller have 
 /// Completes when the access rules in `guard_receiver` change so that they no longer allow
 /// `admission`. Only future changes are checked, so `admission` must already have been checked
 /// against the last value that `guard_receiver` has seen.
-pub(super) async fn until_revoked(
-    guard_receiver: &mut watch::Receiver<Arc<Guard>>,
-    admission: &Admission,
-) {
+async fn until_revoked(guard_receiver: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {
     if admission.is_lasting() {
         return pending().await;
     }
@@ -45,6 +42,21 @@ pub(super) async fn until_revoked(
         }
     }
     pending::<()>().await;
+}
+
+/// Like [`until_revoked`], but also completes when the caller's address proof is refuted.
+pub(super) async fn until_stream_must_end(
+    shared: &Shared,
+    guard_receiver: &mut watch::Receiver<Arc<Guard>>,
+    admission: &Admission,
+) {
+    let Some(claim) = admission.claim else {
+        return until_revoked(guard_receiver, admission).await;
+    };
+    tokio::select! {
+        () = until_revoked(guard_receiver, admission) => {}
+        () = Box::pin(proofs::until_refuted(shared, claim)) => {}
+    }
 }
 
 /// Completes [`TIME_TO_FINISH_AFTER_REVOCATION`] after `admission` was revoked. A call that is
@@ -72,15 +84,16 @@ pub(super) fn end_stream_when_revoked(
     response: &mut Response<Body>,
     mut guard_receiver: watch::Receiver<Arc<Guard>>,
     admission: Admission,
-    tracker: &TaskTracker,
+    shared: &Arc<Shared>,
 ) {
     if admission.is_lasting() || !response.body().is_stream() {
         return;
     }
     let is_grpc = grpc::is_declared(response.headers());
     let (interrupter, disconnected) = response.body_mut().interrupter();
-    tracker.spawn(disconnected.run_until_cancelled_owned(async move {
-        until_revoked(&mut guard_receiver, &admission).await;
+    let node = shared.clone();
+    shared.tracker.spawn(disconnected.run_until_cancelled_owned(async move {
+        until_stream_must_end(&node, &mut guard_receiver, &admission).await;
         interrupter.end(if is_grpc {
             Ok(grpc::failure(Code::Unavailable.number(), REVOKED_ERROR_TEXT))
         } else {

@@ -169,6 +169,9 @@ impl Services {
                 Box::pin(async move { Ok(self.admin.metrics(request.headers()).await) })
             }
             Endpoint::ViewLogs => {
+                // A caller whose proof is unchecked must not see values.
+                let is_verified = proofs::is_verified(&self.shared, admission);
+                let port = if is_verified { port } else { ServingPort::Monitor };
                 Box::pin(async move { self.admin.view_logs(port, &request).await })
             }
             Endpoint::Cluster => {
@@ -218,6 +221,7 @@ impl Services {
             Endpoint::CompareEpochs => {
                 Box::pin(expect_role_service(self.members.as_ref()).compare_epochs(request))
             }
+            Endpoint::TakeTickets => Box::pin(proofs::receive_tickets(&self.shared, request)),
             Endpoint::TakeEpoch => Box::pin(self.admin.receive_epoch(request)),
             Endpoint::Takeover => Box::pin(async move { self.admin.answer_takeover(&request) }),
             Endpoint::Prepare => Box::pin(async move {
@@ -320,7 +324,7 @@ impl Services {
             Endpoint::OpenChannel => {
                 Box::pin(expect_role_service(self.store.as_ref()).open_watch_channel(
                     admission,
-                    self.shared.access.guards(),
+                    self.shared.clone(),
                     request,
                 ))
             }

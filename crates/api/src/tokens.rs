@@ -6,7 +6,7 @@ use paxosd_core::kv::Refusal;
 use paxosd_core::kv::users::{Removals, TokenHash};
 use paxosd_http::access::{Admission, Entry, Tokens};
 use paxosd_http::body::{json as json_response, parse_request};
-use paxosd_http::{Body, Problem, Query};
+use paxosd_http::{Body, Caller, Problem, Query};
 use paxosd_node::Shared;
 use paxosd_node::client::{CallError, KvClient};
 use serde::Deserialize;
@@ -33,6 +33,10 @@ pub(super) async fn change(
     caller: &Admission,
     mut request: Request<Incoming>,
 ) -> HttpResult {
+    if caller.caller == Caller::Anybody {
+        return Err(Problem::forbidden("Not allowed")
+            .detail("this needs an administrator's token, or the credentials of a node"));
+    }
     let TokenChange { sha256, successor } =
         parse_request(&read_json_body(&shared.config(), &mut request).await?)?;
     let token = parse_hash(&sha256)?;

@@ -30,7 +30,6 @@ pub mod inbox;
 mod joining;
 mod known;
 pub mod last_good;
-mod last_listed;
 pub mod learner;
 pub mod life;
 pub mod limits;

@@ -177,6 +177,14 @@ impl Shared {
         listed.unwrap_or(client.get().into())
     }
 
+    /// Returns the acceptors and learners of the epoch, or nothing before the cluster has formed.
+    pub(crate) fn member_nodes(&self) -> Vec<NodeId> {
+        self.epoch.borrow().as_ref().map_or_default(|epoch| {
+            let acceptors = epoch.acceptors.keys().map(|it| it.node());
+            acceptors.chain(epoch.learners.iter().map(|it| it.node())).collect()
+        })
+    }
+
     /// Returns the names and ids of those `nodes` that the configuration does not list. Other nodes
     /// may not know these names.
     pub fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {

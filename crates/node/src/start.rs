@@ -208,7 +208,8 @@ impl PreparedNode {
         let starting = shared.clone();
         let starting = shared.tracker.spawn_blocking(move || {
             proofs::load(&starting);
-            start_roles(&starting)
+            // The roles create the data directory.
+            start_roles(&starting).inspect(|_| proofs::load_command_proof(&starting))
         });
         let (roles, inboxes) = starting.await.context("start the roles")??;
         let inboxes = Arc::new(inboxes);

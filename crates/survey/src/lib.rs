@@ -57,7 +57,7 @@ pub use findings::Kind;
 pub use findings::SLOW_SYNC_MS;
 pub use hosts::own_slow_lookups;
 pub use live::{Live, ServingPort, Source};
-pub use logins::{FailingLogins, Opening};
+pub use logins::{ExposedCredentials, FailingLogins, Opening};
 pub use measured::{Histogram, Measured};
 pub use members::id_in;
 pub use members_response::{MembersResponse, RunningChange};

@@ -24,3 +24,14 @@ pub struct Opening {
     /// How to close the gap.
     pub advice: String,
 }
+
+/// The credentials that a removed host may still have, and that the nodes still accept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExposedCredentials {
+    /// The host of the removed nodes.
+    pub host: String,
+    /// Whether the node key is among them.
+    pub has_node_key: bool,
+    /// Whether a node's certificate is among them.
+    pub has_certificate: bool,
+}

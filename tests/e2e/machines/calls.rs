@@ -201,7 +201,21 @@ fn a_join_that_was_killed_without_the_token_takes_it_at_the_next_start() {
 
 #[test]
 fn a_member_that_slept_while_all_others_were_replaced_finds_them() {
-    let mut group = Group::of::<3>("https");
+    replace_all_others_while_one_sleeps(Group::of::<3>("https"));
+}
+
+#[test]
+fn a_member_without_certificates_that_slept_admits_the_new_members_by_its_ticket() {
+    let group = Group::of::<3>("http");
+    let has_ticket = |name: &str| {
+        let book = fs::read_to_string(group.site.path(&format!("{name}.etcd/member.tickets")));
+        book.is_ok_and(|book| book.contains(r#""3":"#))
+    };
+    group.site.wait("the tickets are stored", || ["m1", "m2", "m3"].into_iter().all(has_ticket));
+    replace_all_others_while_one_sleeps(group);
+}
+
+fn replace_all_others_while_one_sleeps(mut group: Group) {
     group.site.kill("m3");
     let sleeper = group.members.remove(2);
     for name in ["d", "e"] {

@@ -1,6 +1,9 @@
 //! With etcd's flags, the peer port admits only members, or a warning says who else could pass.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -13,11 +16,16 @@ use crate::support::raw;
 
 const WARNING: &str = "port gives all permissions";
 
-/// Returns the status of a read at `port`, with the key and the proof in the directory of `name`.
-fn read_with_disk_of(site: &Site, name: &str, port: u16, has_proof: bool) -> u16 {
+/// Returns the headers with the key and the proof in the directory of `name`.
+fn headers_from_disk_of(site: &Site, name: &str) -> [String; 2] {
     let read = |file| fs::read_to_string(site.path(&format!("{name}.etcd/{file}"))).unwrap();
     let key = format!("authorization: Bearer {}", read("node.key").trim());
-    let proof = format!("paxos-proof: {}", read("member.proof").trim());
+    [key, format!("paxos-proof: {}", read("member.proof").trim())]
+}
+
+/// Returns the status of a read at `port`, with the key and the proof in the directory of `name`.
+fn read_with_disk_of(site: &Site, name: &str, port: u16, has_proof: bool) -> u16 {
+    let [key, proof] = headers_from_disk_of(site, name);
     let headers = [key.as_str(), proof.as_str()];
     raw::call(port, "GET", "/keys", &headers[..=usize::from(has_proof)], b"").status
 }
@@ -41,10 +49,60 @@ fn the_disk_of_a_removed_member_grants_nothing() {
     let ports = [0, 1].map(|at| group.members[at].peer_port);
     let read = |site: &Site| ports.map(|port| read_with_disk_of(site, "m3", port, true));
     group.site.wait("the member's disk counts", || read(&group.site) == [200; 2]);
+    let [key, _] = headers_from_disk_of(&group.site, "m3");
+    let mut ticket = None;
+    group.site.wait("it has the ticket of m1", || {
+        ticket = ticket_header(&group.site, "m3", 1);
+        ticket.is_some()
+    });
+    let ticket = ticket.unwrap();
+    let read_with_ticket = || raw::call(ports[0], "GET", "/keys", &[&key, &ticket], b"").status;
+    assert_eq!(read_with_ticket(), 200);
+    let mut watch = open_watch(&group.site, "m3", ports[0]);
+
     let removed = group.members.remove(2);
     group.must("remove", &json!({ "ID": group.listed(&removed)["ID"] }));
     group.site.wait("the disk is void", || read(&group.site) == [403; 2]);
+    group.site.wait("the ticket is void", || read_with_ticket() == 403);
+    // Reading fails at its timeout if the stream stays open.
+    watch.read_to_end(&mut Vec::new()).unwrap();
     group.wait_until_healthy();
+}
+
+/// Returns the header with the ticket of the machine `number`, from the directory of `name`.
+fn ticket_header(site: &Site, name: &str, number: u8) -> Option<String> {
+    let book = fs::read_to_string(site.path(&format!("{name}.etcd/member.tickets"))).ok()?;
+    let (_, ticket) = book.split_once(&format!(r#""{number}":"#))?;
+    let (secret, _) = ticket.split_once(r#""secret":"#)?.1.split_once('}')?;
+    Some(format!("paxos-proof: 1.{:x}", secret.parse::<u128>().ok()?))
+}
+
+/// Opens a stream of values at `port`, with the key and the proof in the directory of `name`.
+fn open_watch(site: &Site, name: &str, port: u16) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let headers = headers_from_disk_of(site, name).join("\r\n");
+    let request = "GET /learner/watch HTTP/1.1\r\nhost: x\r\nconnection: close";
+    write!(stream, "{request}\r\n{headers}\r\n\r\n").unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    stream
+}
+
+#[test]
+fn the_key_alone_shows_no_values_in_a_report() {
+    let group = Group::of::<1>("http");
+    let member = &group.members[0];
+    assert_eq!(raw::post(member.port, "/send", r#"{"value": "secret"}"#).status, 200);
+    let [key, proof] = headers_from_disk_of(&group.site, "m1");
+    let report = |headers: &[&str]| {
+        raw::call(member.peer_port, "GET", "/learner/view-logs?limit=0&brief=true", headers, b"")
+    };
+    assert_eq!(read_with_disk_of(&group.site, "m1", member.peer_port, true), 200);
+    group.site.wait("a member sees the value", || report(&[&key, &proof]).body.contains("secret"));
+    let report = report(&[&key]);
+    assert!(report.status == 200 && !report.body.contains("secret"), "{}", report.body);
 }
 
 #[test]

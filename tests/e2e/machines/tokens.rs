@@ -42,11 +42,11 @@ fn an_old_file_brings_no_token_back_until_a_command_readmits_it() {
     let mut site = cluster_of(3, Path::new(PROGRAM));
     // Tokens of the file are removed also without the users in the log.
     sh(&site, "sed -i '/users: true/d' machine3/cluster.yaml; cp machine1/tokens.yaml new");
-    sh(&site, "cp new old; paxosd token gone --may read --file old > gone");
+    sh(&site, "cp new old; paxosd token gone --may read,write --file old > gone");
     site.ok("token app --common-name app --may read --file old");
     for machine in ["machine3", "machine2", "machine1"] {
         install(&site, "old", &[machine]);
-        site.wait("the token is added", || is_admitted(&site, "gone", machine));
+        wait_until_added(&site, machine);
     }
     install(&site, "new", &["machine1", "machine2"]);
     site.wait_for("why", "of machine3 has removed tokens, which do not work: `app`, `gone`.");
@@ -61,9 +61,20 @@ fn an_old_file_brings_no_token_back_until_a_command_readmits_it() {
 
     site.kill("machine3");
     sh(&site, "rm machine3/data/*.tokens");
-    for machine in ["machine1", "machine2", "machine3"] {
+    launch(&mut site, Path::new(PROGRAM), "machine3");
+    // A write that waited for the leader would be applied.
+    let as_gone =
+        format!("export PAXOSD_TOKEN_FILE=gone PAXOSD_ENDPOINTS=https://127.0.0.13:{}", site.port);
+    site.wait("a write is refused before it is queued", || {
+        text(&site.run_after(&as_gone, "send x --timeout-ms 4000")).contains("removed tokens")
+    });
+    for machine in ["machine1", "machine2"] {
         launch(&mut site, Path::new(PROGRAM), machine);
     }
+    site.wait_for("why", "of machine3 has removed tokens");
+    site.kill("machine3");
+    sh(&site, "rm machine3/data/*.tokens");
+    launch(&mut site, Path::new(PROGRAM), "machine3");
     assert!(!is_admitted(&site, "gone", "machine3"), "a restart without a local copy");
 
     let on_machine = "cd machine3; unset PAXOSD_TOKEN_FILE PAXOSD_CA_FILE";
@@ -74,13 +85,20 @@ fn an_old_file_brings_no_token_back_until_a_command_readmits_it() {
     site.wait("machine1 admits it", || is_admitted(&site, "gone", "machine1"));
 }
 
+/// Waits until all four nodes of `machine` have read the token `gone`. Its acceptor must have seen
+/// the token to vote for its removal.
+fn wait_until_added(site: &Site, machine: &str) {
+    site.wait("the token is added", || site.log(machine).matches("add gone").count() >= 4);
+    assert!(is_admitted(site, "gone", machine));
+}
+
 #[test]
 fn a_restore_keeps_a_removal_that_only_the_old_data_has() {
     let mut site = cluster_of(1, Path::new(PROGRAM));
     sh(&site, "cp machine1/tokens.yaml new; cp new old");
     site.ok("token gone --may read --file old > gone");
     install(&site, "old", &["machine1"]);
-    site.wait("the token is added", || is_admitted(&site, "gone", "machine1"));
+    wait_until_added(&site, "machine1");
     site.ok("backup saved");
     install(&site, "new", &["machine1"]);
     site.wait("it is recorded", || site.log("machine1").contains("removal of tokens is recorded"));

@@ -4,6 +4,7 @@ pub(crate) mod credentials;
 mod defaults;
 mod exposure;
 pub(crate) mod permissions;
+mod ports;
 mod rollout;
 mod strangers;
 mod tls;

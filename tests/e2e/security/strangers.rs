@@ -9,6 +9,7 @@ use testkit::config::write_config;
 use testkit::secured::{NODE_KEY, ask_for_tokens, share_node_key, without_tls};
 
 use crate::Cluster;
+use crate::disks::run;
 use crate::support::{raw, released};
 
 /// Returns whether acceptor1 accepts a link in the name of the proposer `id`.
@@ -46,6 +47,16 @@ fn start_client_with_own_file(cluster: &mut Cluster) -> String {
     cluster.own_files.insert("client11".to_owned(), file.clone());
     cluster.start_node("client11");
     fs::read_to_string(file).unwrap()
+}
+
+/// Waits until `name` has logged that its links from and to `peer` are up.
+fn wait_for_links(cluster: &Cluster, name: &str, peer: &str) {
+    cluster.poll(&format!("{name} has links with {peer}"), || {
+        let log = cluster.log(name);
+        let is_up =
+            |text: &&str| log.lines().any(|line| line.contains(text) && line.contains(peer));
+        ["inbound link is up", "outbound link is up"].iter().all(is_up).then_some(())
+    });
 }
 
 fn wait_until_it_writes(cluster: &Cluster, name: &str) {
@@ -87,8 +98,15 @@ fn a_node_takes_part_only_while_some_file_lists_it() {
     cluster.wait_logged("client11", "no configuration lists");
     let known = cluster.node_caller("proposer1").get("/gossip/nodes").unwrap();
     assert_eq!(known.json["total"], 10);
+    let is_reported = || run(&cluster, "why").1.contains("refuse calls from the node id 11");
+    cluster.poll("`why` names it", || is_reported().then_some(()));
+    cluster.poll("a metric counts it", || {
+        let metrics = cluster.monitor("proposer1").text("/metrics").ok()?;
+        metrics.contains("paxosd_unlisted_nodes_refused 1").then_some(())
+    });
     edit(&with);
     wait_until_it_writes(&cluster, "client11");
+    wait_for_links(&cluster, "proposer1", "client11");
     edit(&without);
     cluster.wait_logged("proposer1", "are not accepted any more");
 }
@@ -131,6 +149,10 @@ fn a_client_node_that_is_deleted_from_the_file_serves_until_it_stops() {
     let mut cluster = Cluster::ten();
     let client = cluster.node_caller("client1");
     let deleted = cluster.node_caller("client2");
+    for name in ["proposer1", "proposer2", "proposer3", "learner1"] {
+        wait_for_links(&cluster, name, "learner2");
+        wait_for_links(&cluster, name, "client2");
+    }
     cluster.config.nodes.retain(|node| !["client2", "learner2"].contains(&node.name.as_str()));
     write_config(&cluster.config, &cluster.config_file());
     // The learner was deleted in the same edit, so its end shows that the proofs were checked.
@@ -165,9 +187,14 @@ fn links_without_the_key_end_when_tokens_are_switched_on() {
     write_config(&cluster.config, &file);
     cluster.own_files.insert("learner2".to_owned(), file);
     cluster.start_all();
+    let mut others = cluster.names();
+    others.retain(|name| name != "learner2");
+    for name in &others {
+        wait_for_links(&cluster, name, "learner2");
+    }
     ask_for_tokens(&mut cluster.config);
     write_config(&cluster.config, &cluster.config_file());
-    for name in cluster.names().iter().filter(|name| *name != "learner2") {
+    for name in &others {
         cluster.poll(&format!("{name} sends nothing to learner2"), || {
             let log = cluster.log(name);
             let mut lines = log.lines().filter(|line| line.contains("learner2"));
@@ -175,6 +202,23 @@ fn links_without_the_key_end_when_tokens_are_switched_on() {
         });
     }
     wait_until_it_writes(&cluster, "client1");
+    // After a restart, the others have forgotten that its links have failed.
+    for name in &others {
+        cluster.kill9(name);
+        cluster.start_node(name);
+    }
+    wait_until_it_writes(&cluster, "client1");
+    for name in &others {
+        cluster.poll(&format!("{name} has a link to learner1 again"), || {
+            let log = cluster.log(name);
+            let count = |peer| {
+                let links = log.lines().filter(|line| line.contains("outbound link is up"));
+                links.filter(|line| line.contains(peer)).count()
+            };
+            assert_eq!(count("learner2"), 1, "{log}");
+            (name == "learner1" || count("learner1") > 1).then_some(())
+        });
+    }
     let values = cluster.node_caller("learner2").get("/get-values?consistency=stale").unwrap();
     assert_eq!(values.json["values"], json!([]));
 }
@@ -183,6 +227,7 @@ fn links_without_the_key_end_when_tokens_are_switched_on() {
 fn the_node_key_admits_a_node_and_a_change_of_the_members() {
     without_tls("it has no tokens");
     let cluster = Cluster::ten_with(share_node_key);
+    cluster.wait_for_format();
     let key = format!("Bearer {NODE_KEY}");
     assert!(gets_link(&cluster, 20, &[&format!("authorization: {key}")]));
     let leader = cluster.node_caller(&cluster.leader());
@@ -191,6 +236,47 @@ fn the_node_key_admits_a_node_and_a_change_of_the_members() {
     let headers = [("authorization", key.as_str())];
     let changed = leader.call(Method::POST, "/members", &headers, &change.to_string()).unwrap();
     assert_eq!(changed.status, 200, "{}", changed.json);
+}
+
+#[test]
+fn without_a_key_only_a_command_that_reads_a_data_directory_changes_the_members() {
+    without_tls("it has no credentials");
+    let cluster = Cluster::ten();
+    cluster.wait_for_format();
+    let leader = cluster.node_caller(&cluster.leader());
+    assert_eq!(leader.post("/members/apply", &json!({})).unwrap().status, 403);
+    let (proof, hidden) =
+        (cluster.config.data_dir.join("member.proof"), cluster.data_dir().join("x"));
+    fs::rename(&proof, &hidden).unwrap();
+    let (_, refusal) = run(&cluster, "members remove acceptor3");
+    assert!(refusal.contains("on a node's machine"), "{refusal}");
+    fs::rename(&hidden, &proof).unwrap();
+    let (_, members) = run(&cluster, "members remove acceptor3");
+    assert!(members.contains("that vote: acceptor1, acceptor2\n"), "{members}");
+}
+
+#[test]
+fn why_names_the_key_that_a_removed_host_has_until_it_is_replaced() {
+    without_tls("it has no certificates");
+    let mut cluster = Cluster::ten_with(|config| {
+        share_node_key(config);
+        config.nodes.last_mut().unwrap().host = "localhost".to_owned();
+    });
+    cluster.terminate("client2");
+    cluster.config.nodes.pop();
+    write_config(&cluster.config, &cluster.config_file());
+    let wait_until_reported = |cluster: &Cluster, wanted: bool| {
+        let is_reported = || run(cluster, "why").1.contains("on localhost were removed");
+        cluster.poll("`why` follows the key", || (is_reported() == wanted).then_some(()));
+    };
+    wait_until_reported(&cluster, true);
+    let stored = cluster.config.data_dir.join("learner1.addresses");
+    cluster.poll("it is stored", || fs::read_to_string(&stored).ok()?.find("node_key"));
+    cluster.kill9_all();
+    cluster.start_all();
+    wait_until_reported(&cluster, true);
+    fs::write(&cluster.config.api.node_key_file, "n".repeat(32)).unwrap();
+    wait_until_reported(&cluster, false);
 }
 
 #[test]

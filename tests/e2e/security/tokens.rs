@@ -187,7 +187,10 @@ fn tokens_are_switched_on_and_changed_while_the_cluster_works() {
     cluster
         .poll("callers need a token", || (status(port, "GET", "/read", "") == 401).then_some(()));
     assert_eq!(status(port, "POST", "/send", ""), 401);
-    assert_eq!(status(port, "POST", "/send", WRITER), 200);
+    // The links that were opened without the key end now. The key makes a retry safe.
+    let headers = [&format!("authorization: Bearer {WRITER}")[..], "idempotency-key: first"];
+    let send = || raw::call(port, "POST", "/send", &headers, br#"{"value": 1}"#).status;
+    cluster.poll("a caller with a token writes", || (send() == 200).then_some(()));
     // A node that starts now needs the key for its links.
     cluster.kill9("learner1");
     cluster.start_node("learner1");
@@ -217,13 +220,16 @@ fn a_removed_token_stops_working_although_the_file_has_a_mistake() {
     let port = cluster.node("client1").api_port;
     let file = &cluster.config.api.tokens_file;
     let valid = fs::read_to_string(file).unwrap();
-    let replace = |text: &str, expected| {
-        fs::write(file, text).unwrap();
+    let replace = |text: &[u8], expected| {
+        // An empty file in between would be valid, and suspend all tokens.
+        fs::write(format!("{file}.new"), text).unwrap();
+        fs::rename(format!("{file}.new"), file).unwrap();
         let is_followed = || status(port, "POST", "/send", WRITER) == expected;
         cluster.poll("client1 follows the file", || is_followed().then_some(()));
         assert_eq!(status(port, "GET", "/read", READER), 200);
     };
     let removed = valid.replace("- {name: \"writer\"", "# - {name: \"writer\"");
-    replace(&removed.replace("[read]", "[raed]"), 401);
-    replace(&valid, 200);
+    replace(removed.replace("[read]", "[raed]").as_bytes(), 401);
+    replace(valid.as_bytes(), 200);
+    replace(&[removed.as_bytes(), b"# Jo\xe3o\n"].concat(), 401);
 }

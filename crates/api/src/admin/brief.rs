@@ -20,6 +20,7 @@ use paxosd_node::client::problem::stopping;
 use paxosd_node::learner::{LearnerHandle, Origin, Wanted};
 use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
+use paxosd_node::proofs::exposed_credentials;
 use paxosd_node::proposer::{file, format};
 use paxosd_node::ring::{Entry, Sample};
 use paxosd_survey::cluster::Value;
@@ -100,6 +101,10 @@ impl AdminService {
             let mut credentials = self.shared.access.report();
             if let Some(fields) = credentials.as_object_mut() {
                 fields.insert("users_enabled".to_owned(), log_demands_users(&self.shared).into());
+                let refused = self.shared.neighbours.verifier.refusals.unlisted_callers();
+                let refused: Vec<u8> = refused.iter().map(|node| node.get()).collect();
+                fields.insert("unlisted_callers".to_owned(), refused.into());
+                fields.insert("exposed".to_owned(), json!(exposed_credentials(&self.shared)));
             }
             let state = state
                 .with("credentials", &credentials)

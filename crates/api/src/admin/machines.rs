@@ -49,17 +49,11 @@ impl MembersService {
         let body: CallRequest =
             parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         Origin::name_object(Some(body.call.to_string()));
-        match &body.call {
-            // These calls are allowed without the setting `api.admin_calls`, because they do not
-            // let the caller choose the members. The leader applies an edit only if most machines
-            // report it.
-            MemberCall::Read | MemberCall::Arrive(..) | MemberCall::Edit(..) => {}
-            MemberCall::Start(_, name) => check_machine_name(name.as_deref())?,
-            MemberCall::Add(_)
-            | MemberCall::Promote(_)
-            | MemberCall::Update(..)
-            | MemberCall::Remove(_)
-            | MemberCall::RemoveAll(_) => self.check_admin_call_allowed(&request)?,
+        if body.call != MemberCall::Read {
+            self.check_admin_call_allowed(&mut request).await?;
+        }
+        if let MemberCall::Start(_, name) = &body.call {
+            check_machine_name(name.as_deref())?;
         }
         // The call may remove this machine from the cluster. While `_call_guard` is held, the
         // machine keeps serving, so that it can still send the response.

@@ -1,6 +1,8 @@
 //! A learner's internal HTTP routes, through which client nodes read and watch keys for their
 //! callers.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -13,16 +15,16 @@ use paxosd_http::access::Admission;
 use paxosd_http::body::json;
 use paxosd_http::duplex::Duplex;
 use paxosd_http::{Body, Problem, Query};
+use paxosd_node::Shared;
 use paxosd_node::client::problem::{RETRY, refused};
 use paxosd_node::client::{CallError, range_of};
 use paxosd_node::learner::{Call, HubChannel, LearnerHandle};
 use tracing::debug;
 
 use super::StoreService;
-use crate::admission::GuardReceiver;
 use crate::request::{is_linearizable, read_node_call_body, timeout_of};
 use crate::response::HttpResult;
-use crate::revocation::until_revoked;
+use crate::revocation::until_stream_must_end;
 
 /// The maximum length of a message that a client node sends on its watch connection to a learner.
 /// The keys of any watch fit into it.
@@ -102,10 +104,11 @@ impl StoreService {
     pub(crate) async fn open_watch_channel(
         &self,
         caller: &Admission,
-        mut guards: GuardReceiver,
+        shared: Arc<Shared>,
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let caller = caller.clone();
+        let mut guards = shared.access.guards();
         // The access rules may have changed since they admitted the caller.
         guards.mark_changed();
         let (response, opened) = Duplex::accept(&mut request, self.tls.clone())?;
@@ -121,7 +124,7 @@ impl StoreService {
                     // Close the channel as soon as authentication is enabled, if the client node
                     // does not check its callers against the user table.
                     _ = demands_users.wait_for(|is_enabled| *is_enabled), if is_unchecked => {}
-                    () = PollOnWake::new(until_revoked(&mut guards, &caller)) => {}
+                    () = PollOnWake::new(until_stream_must_end(&shared, &mut guards, &caller)) => {}
                     ended = async {
                         forward_watch_messages(opened.await?, &learner, channel).await
                     } => {

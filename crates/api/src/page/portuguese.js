@@ -160,6 +160,14 @@ export const FINDINGS = {
         `Um usuário pode se passar por um nó na porta de peers de ${all(nodes)} e ter todas as permissões.`,
         "`paxosd why` mostra como fechar essa brecha sem parar o cluster.",
     ],
+    node_refused: (nodes) => [
+        `${all(nodes)} ${fits(nodes, "recusa", "recusam")} um nó que nenhuma configuração lista.`,
+        "`paxosd why` mostra o id. Inclua esse nó no arquivo dos outros, ou pare-o.",
+    ],
+    credentials_exposed: () => [
+        "O disco de um nó removido pode ainda ter credenciais válidas.",
+        "`paxosd why` mostra o que substituir.",
+    ],
     token_removed: (nodes) => [
         `${all(nodes)}: o arquivo de tokens tem um token que foi removido e não vale mais.`,
         "Copie o arquivo de tokens mais recente para essas máquinas. `paxosd why` diz como desfazer a remoção.",

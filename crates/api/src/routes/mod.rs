@@ -10,7 +10,7 @@ use paxosd_http::routes::RouteError;
 use paxosd_http::{Needs, Permission, Router, duplex, link};
 use paxosd_node::client::TOKEN_REPORT_PATH;
 use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins, takeover};
-use paxosd_node::proofs;
+use paxosd_node::proofs::{self, tickets};
 
 use super::kv::Overview;
 
@@ -52,6 +52,8 @@ pub(super) enum Endpoint {
     ChangeMachines,
     Join,
     CompareEpochs,
+    /// Receives another machine's tickets, on a proposer.
+    TakeTickets,
     /// Receives another machine's epoch (membership configuration), on a learner.
     TakeEpoch,
     /// Responds to a member that is taking over from etcd, on a learner.
@@ -174,7 +176,7 @@ const MAY_BACK_UP: Needs =
 
 // A caller that is limited to key prefixes may use only routes with `Needs::OnKeys`. Their handlers
 // check the keys.
-const READ_KEYS: Needs = Needs::OnKeys(&READ);
+pub(super) const READ_KEYS: Needs = Needs::OnKeys(&READ);
 const WRITE_KEYS: Needs = Needs::OnKeys(&WRITE);
 /// The requirement for locks and elections, which both read and write.
 const READ_AND_WRITE: Needs = Needs::OnKeys(&Needs::AllOf(&[Permission::Read, Permission::Write]));
@@ -230,6 +232,7 @@ const fn non_etcd_routes(role: Role) -> &'static [Route] {
             (Method::POST, calls::PATH, ADMINISTER, Endpoint::ChangeMachines),
             (Method::POST, joins::PATH, OPEN_TO_ANYONE, Endpoint::Join),
             (Method::POST, epochs::PATH, OPEN_TO_ANYONE, Endpoint::CompareEpochs),
+            (Method::POST, tickets::PATH, Needs::Node, Endpoint::TakeTickets),
             (Method::GET, "/requests/{id}", MAY_QUERY_OUTCOME, Endpoint::Request),
         ],
         Role::Acceptor => &[
@@ -366,6 +369,7 @@ impl Endpoint {
             Self::ChangeMachines => calls::PATH,
             Self::Join => joins::PATH,
             Self::CompareEpochs => epochs::PATH,
+            Self::TakeTickets => tickets::PATH,
             Self::TakeEpoch => EPOCH_PATH,
             Self::Takeover => takeover::PATH,
             Self::Prepare => "/prepare",

@@ -68,6 +68,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /members/join", ""),
     ("POST /members/epoch", ""),
     ("POST /peer/epoch", "node"),
+    ("POST /peer/tickets", "node"),
     ("POST /peer/takeover", ""),
     ("POST /prepare", "administer"),
     ("POST /accept", "administer"),

@@ -221,8 +221,8 @@ pub enum Subcommand {
     /// Show or change which acceptors and learners are members.
     ///
     /// The cluster keeps working while the members change. You need a token with the permission to
-    /// administer. Without tokens, you must be able to read the node key, as with `paxosd dev`, or
-    /// `api.admin_calls` in the configuration must allow such changes.
+    /// administer. Without tokens, run the command on a node's machine or in its container, as a
+    /// user who can read the node's files.
     #[command(after_help = example!(
         "paxosd members"
         "paxosd members replace acceptor1             # its disk is new and empty"

@@ -41,7 +41,7 @@ pub(crate) fn load_bearer(config: Option<&Config>, env: &Env) -> Result<Bearer, 
         (None, Some(token)) => (PAXOSD_TOKEN_FILE, token),
         (None, None) => {
             let config = config.filter(|_| variable(env, PAXOSD_CERT_FILE).is_none());
-            return Ok(config.and_then(read_node_key).unwrap_or_default().checking_users(true));
+            return Ok(config.map_or_default(read_node_credentials).checking_users(true));
         }
     };
     let is_one_word = !token.is_empty() && !token.contains(char::is_whitespace);
@@ -115,17 +115,17 @@ fn with_machine_certificate(
     })
 }
 
-/// Returns the key with which the nodes of `config` authenticate, if this user may read it.
-fn read_node_key(config: &Config) -> Option<Bearer> {
-    let text = NamedFile::node_keys(config)?.text();
+/// Returns the credentials of the nodes of `config` that this user may read: their key, the proof
+/// that they have stored for commands, or with etcd's flags both.
+fn read_node_credentials(config: &Config) -> Bearer {
     let bearer = Bearer::default();
-    bearer.set(Some(&NodeKeys::parse(&text.ok()?).ok()?));
-    // With etcd's flags, the key counts only together with the proof that the member has stored.
+    let keys = NamedFile::node_keys(config).and_then(|file| file.text().ok());
+    bearer.set(keys.and_then(|text| NodeKeys::parse(&text).ok()).as_ref());
     let proof = command_proof_file(config).and_then(|file| std::fs::read_to_string(file).ok());
-    Some(match proof.as_deref().and_then(Prover::of_command) {
+    match proof.as_deref().and_then(Prover::of_command) {
         Some(prover) => bearer.proving(prover),
         None => bearer,
-    })
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use paxosd_core::types::Pass;
 
 use super::credentials::Credentials;
 use super::tokens::{Account, UserPermissions};
-use super::{Caller, Hash, Needs, Permission};
+use super::{Caller, Hash, Needs, NodeClaim, Permission};
 use crate::problem::Problem;
 
 /// The permissions of nodes, of a trusted `root` certificate, and of any caller if no
@@ -55,6 +55,8 @@ pub struct Admission {
     /// Whether the credentials do not show that the caller is a node, although the call needs that.
     /// The call may then run only with a verified address proof (ADR 0084).
     pub needs_address_proof: bool,
+    /// The caller's address proof, if the call needs one. A stream ends when it is refuted.
+    pub claim: Option<NodeClaim>,
     /// The requirement of the route, kept to check the admission again later.
     pub(super) needs: Needs,
     /// The credentials of the request, kept to check the admission again later.
@@ -181,6 +183,7 @@ impl<'a> Identity<'a> {
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),
             is_unchecked: false,
             needs_address_proof: needs == Needs::Node && matches!(self, Self::Anybody),
+            claim: None,
             needs,
             credentials,
         }

@@ -68,6 +68,12 @@ impl Guard {
         self.tokens.is_some() || self.needs_certificate
     }
 
+    /// Returns whether a peer may be a node only if it shows the node key or a certificate, and
+    /// connecting to it proves neither.
+    pub(crate) const fn needs_node_key(&self) -> bool {
+        (self.is_on() || self.users.is_some()) && !self.needs_tls && !self.keys_need_address_proof
+    }
+
     /// Like [`Self::authorize`], but returns only the caller.
     ///
     /// # Errors

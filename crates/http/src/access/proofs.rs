@@ -140,8 +140,13 @@ impl Proofs {
     /// Returns whether the request with these `headers` presents evidence that has been verified.
     #[must_use]
     pub fn accepts(&self, headers: &HeaderMap) -> bool {
-        NodeClaim::read(headers)
-            .is_some_and(|claim| self.verified.borrow().contains_key(&claim.evidence))
+        NodeClaim::read(headers).is_some_and(|claim| self.has_verified(claim))
+    }
+
+    /// Returns whether the evidence of `claim` has been verified.
+    #[must_use]
+    pub fn has_verified(&self, claim: NodeClaim) -> bool {
+        self.verified.borrow().contains_key(&claim.evidence)
     }
 
     /// Remembers a claim that has been verified.

@@ -427,9 +427,10 @@ impl<D: Deliver> InboundLinks<D> {
         handshake: Request<()>,
     ) {
         let node = peer.node;
+        let handshake = Arc::new(handshake);
         let secured = handshake.extensions().get::<Secured>();
         let registration = self.replace_current_link(node).await;
-        self.config.listed.set_trust(node, true);
+        self.config.listed.set_handshake(node, Some(handshake.clone()));
         let link = registration.link;
         let name = self.config.names.of(node);
         info!(%node, %name, role = %peer.role, link = link.0, "inbound link is up");
@@ -458,7 +459,7 @@ impl<D: Deliver> InboundLinks<D> {
                     DownReason::Outdated(outdated)
                 }
                 () = self.config.listed.until_unauthenticated(&handshake) => {
-                    self.config.listed.set_trust(node, false);
+                    self.config.listed.set_handshake(node, None);
                     DownReason::Unauthenticated
                 }
             }

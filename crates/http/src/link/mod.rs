@@ -161,9 +161,9 @@ pub struct Listed {
     /// The verified address proofs of this process. If this is `None`, links need no proof, and
     /// every node is trusted.
     proofs: Option<Arc<Proofs>>,
-    /// For each node that has opened a link to this node, whether its credentials or its proof were
-    /// still valid when last checked.
-    trust: watch::Sender<BTreeMap<NodeId, bool>>,
+    /// For each node that has opened a link to this node, the request with which it has last done
+    /// so. `None` once that link has failed a check of its credentials or its proof.
+    handshakes: watch::Sender<BTreeMap<NodeId, Option<Arc<Request<()>>>>>,
 }
 
 impl Listed {
@@ -179,7 +179,7 @@ impl Listed {
             trunks: None,
             guard_receiver: None,
             proofs: None,
-            trust: watch::Sender::default(),
+            handshakes: watch::Sender::default(),
         }
     }
 
@@ -189,22 +189,36 @@ impl Listed {
         Self { proofs: Some(proofs), ..self }
     }
 
-    /// Returns whether `node` may be sent messages. A listed node may, until one of its links fails
-    /// a check of its credentials. Any other node must first open a link.
+    /// Returns whether `node` may be sent messages. Where an address is enough to be a node, a
+    /// listed node may, until one of its links fails a check. Any other node must first open a
+    /// link, and so show its credentials.
     fn is_trusted(&self, node: NodeId) -> bool {
-        let checked = self.trust.borrow().get(&node).copied();
-        self.proofs.is_none() || checked.unwrap_or_else(|| self.nodes().contains_key(&node))
+        let needs_key = self.guard_receiver.as_ref().is_some_and(|it| it.borrow().needs_node_key());
+        let handshake = self.handshakes.borrow().get(&node).cloned();
+        self.proofs.is_none()
+            || match handshake {
+                Some(Some(handshake)) => !needs_key || self.authenticates(&handshake),
+                Some(None) => false,
+                None => !needs_key && self.nodes().contains_key(&node),
+            }
     }
 
-    fn set_trust(&self, node: NodeId, is_trusted: bool) {
-        self.trust.send_if_modified(|trust| trust.insert(node, is_trusted) != Some(is_trusted));
+    fn set_handshake(&self, node: NodeId, handshake: Option<Arc<Request<()>>>) {
+        self.handshakes.send_modify(|all| drop(all.insert(node, handshake)));
     }
 
     /// Completes when [`Self::is_trusted`] returns `wanted` for `node`.
     async fn until_trust_is(&self, node: NodeId, wanted: bool) {
-        let mut changes = self.trust.subscribe();
-        // Waiting cannot fail, because `self` has the sender.
-        while self.is_trusted(node) != wanted && changes.changed().await.is_ok() {}
+        let mut handshakes = self.handshakes.subscribe();
+        let mut guards = self.guard_receiver.clone();
+        while self.is_trusted(node) != wanted {
+            let guard_change = async { guards.as_mut()?.changed().await.ok() };
+            tokio::select! {
+                // Waiting cannot fail, because `self` has the sender.
+                _ = handshakes.changed() => {}
+                Some(()) = guard_change => {}
+            }
+        }
     }
 
     /// Returns whether `handshake` has a node's credentials, or an address proof that is verified.

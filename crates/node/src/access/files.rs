@@ -92,6 +92,11 @@ impl NamedFile {
         Ok(text.replace('\u{feff}', ""))
     }
 
+    /// Like [`Self::text`], but replaces the bytes that are not valid UTF-8.
+    pub(super) fn lossy_text(&self) -> Option<String> {
+        self.text().ok().or_else(|| Some(String::from_utf8_lossy_owned(fs::read(&self.path).ok()?)))
+    }
+
     /// Returns an error message if `text` is not the kind of content that this file must have.
     #[must_use]
     pub fn content_fault(&self, text: &str) -> Option<String> {

@@ -13,10 +13,6 @@ pub(super) fn leaving_members(shared: &Shared, known: &[ListedNode]) -> Vec<List
     if !shared.config().machines.is_empty() {
         return Vec::new();
     }
-    let members = shared.epoch.borrow().as_ref().map_or_default(|epoch| {
-        let acceptors = epoch.acceptors.keys().map(|it| it.node());
-        acceptors.chain(epoch.learners.iter().map(|it| it.node())).collect::<Vec<_>>()
-    });
-    let unlisted = shared.unlisted(members.into_iter());
+    let unlisted = shared.unlisted(shared.member_nodes().into_iter());
     known.iter().filter(|node| unlisted.contains_key(&node.name)).cloned().collect()
 }

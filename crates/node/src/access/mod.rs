@@ -359,6 +359,9 @@ async fn watch_credential_files(shared: &Shared, mut admitted: watch::Receiver<A
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
         let removed_count = shared.access.removed_names_in_file().len();
         shared.metrics.gauges().removed_tokens.set(removed_count.try_into().unwrap_or(i64::MAX));
+        let refused_count = shared.neighbours.verifier.refusals.unlisted_callers().len();
+        let refused_count = refused_count.try_into().unwrap_or(i64::MAX);
+        shared.metrics.gauges().unlisted_nodes_refused.set(refused_count);
         // The warning is logged only when its text changes. The text counts the days left, so that
         // happens once a day.
         let warning = shared
@@ -399,7 +402,9 @@ fn read_valid_credentials(
 /// Otherwise a mistake elsewhere would keep a removed token valid.
 async fn suspend_unlisted_tokens(shared: &Shared) {
     let Some(file) = NamedFile::tokens(&shared.config()) else { return };
-    let Ok(Ok(text)) = tokio::task::spawn_blocking(move || file.text()).await else { return };
+    let Ok(Some(text)) = tokio::task::spawn_blocking(move || file.lossy_text()).await else {
+        return;
+    };
     shared.access.guard.send_if_modified(|guard| {
         let kept = guard.tokens.as_ref().map(|tokens| tokens.mentioned_in(&text));
         let is_changed = kept != guard.tokens;

@@ -68,7 +68,12 @@ impl Access {
     pub fn may_be_removed(&self, admission: &Admission) -> bool {
         admission.is_node_or_file_caller
             && matches!(admission.caller, Caller::Named(_))
-            && *self.removed_tokens.known.borrow() < RemovalsKnown::Confirmed
+            && !self.are_removals_confirmed()
+    }
+
+    /// Returns whether a linearizable lookup of the removals has succeeded since the start.
+    pub fn are_removals_confirmed(&self) -> bool {
+        *self.removed_tokens.known.borrow() == RemovalsKnown::Confirmed
     }
 
     /// Waits until this node knows the removals at least as well as `wanted`. Cancel-safe.

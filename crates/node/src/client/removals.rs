@@ -79,7 +79,7 @@ async fn follow_removals(shared: &Arc<Shared>, roles: &Roles) -> Option<()> {
         raise_knowledge(shared, RemovalsKnown::FromFile);
         shared.access.store_token_memory(&shared.config(), &shared.me).await;
         let is_leader = shared.leader_node() == Some(shared.me.id);
-        let needs_confirmation = *removed_tokens.known.borrow() < RemovalsKnown::Confirmed;
+        let needs_confirmation = !shared.access.are_removals_confirmed();
         let is_confirmed =
             (is_leader || needs_confirmation) && fetch_removals(shared, true).await.is_some();
         if is_confirmed && is_leader {

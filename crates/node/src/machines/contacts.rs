@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{EPOCH_PATH, PEER_RESPONSE_TIMEOUT, client_without_node_key, dialled, epochs};
 use crate::Shared;
+use crate::proofs::tickets;
 
 /// Makes the call that `contact` describes, and returns whether the machine has responded.
 pub(crate) async fn carry_out(shared: &Shared, contact: &Contact) -> bool {
@@ -28,20 +29,23 @@ pub(crate) async fn carry_out(shared: &Shared, contact: &Contact) -> bool {
 async fn send_epoch(shared: &Shared, epoch: &Epoch, machine: &Machine) -> Option<()> {
     // Do not identify this node in the request. The receiver's table of machines is outdated, and
     // it would refuse a node that it does not know.
-    let bearer = shared.neighbours.verifier.bearer_of(shared.me.id, &shared.access);
-    let client = client_without_node_key(shared).showing(bearer);
     let path = format!("/learner{EPOCH_PATH}");
-    let body = json!({ "epoch": TableEpoch::new(epoch.clone())? });
-    let reply = client
-        .post_json(
-            &dialled(&machine.address),
-            &path,
-            body.to_string().into(),
-            PEER_RESPONSE_TIMEOUT,
-        )
-        .await
-        .ok()?;
-    (!reply.status.is_server_error()).then_some(())
+    let body = json!({ "epoch": TableEpoch::new(epoch.clone())? }).to_string();
+    let to = dialled(&machine.address);
+    let send = async |bearer| {
+        let client = client_without_node_key(shared).showing(bearer);
+        let reply = client.post_json(&to, &path, body.clone().into(), PEER_RESPONSE_TIMEOUT).await;
+        reply.ok().map(|reply| reply.status)
+    };
+    // If the receiver reaches no machine that can vouch for this one, only its ticket helps. An
+    // outdated ticket is refused, so the address proof comes second.
+    if let Some(ticket) = tickets::prover_for(shared, machine.number)
+        && send(shared.access.bearer().proving(ticket)).await.is_some_and(|it| it.is_success())
+    {
+        return Some(());
+    }
+    let status = send(shared.neighbours.verifier.bearer_of(shared.me.id, &shared.access)).await?;
+    (!status.is_server_error()).then_some(())
 }
 
 /// Checks whether `machine`, whose address is being changed, responds at the new address. If so,

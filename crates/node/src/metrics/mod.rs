@@ -192,6 +192,8 @@ pub struct Gauges {
     pub credentials_refused: Gauge,
     /// How many removed tokens this node's token file still has.
     pub removed_tokens: Gauge,
+    /// How many nodes this process keeps refusing because no configuration lists them.
+    pub unlisted_nodes_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
     /// Whether this node's machine refuses all callers: 1 or 0. It does so if it was removed from
@@ -659,6 +661,8 @@ impl Gauges {
         );
         let help = "Removed tokens that the node's token file still has";
         registry.register("removed_tokens", help, self.removed_tokens.clone());
+        let help = "Nodes that keep calling, and are refused because no configuration lists them";
+        registry.register("unlisted_nodes_refused", help, self.unlisted_nodes_refused.clone());
         registry.register(
             "cut_off",
             "Whether this node reaches no working leader",

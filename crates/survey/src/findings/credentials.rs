@@ -9,7 +9,7 @@ use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS_CHECK_NAME, QueriedNode};
 use crate::cluster::Finding;
-use crate::{FailingLogins, Opening};
+use crate::{ExposedCredentials, FailingLogins, Opening};
 
 /// What a node reports about its tokens, keys, certificates and users. Older nodes report nothing.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -37,6 +37,10 @@ pub(crate) struct Credentials {
     openings: Vec<Opening>,
     /// The users whose logins keep failing at this node.
     failing_logins: Vec<FailingLogins>,
+    /// The ids of the nodes that keep calling, and are refused because no configuration lists them.
+    unlisted_callers: Vec<u8>,
+    /// The credentials that removed hosts may still have.
+    exposed: Vec<ExposedCredentials>,
 }
 
 impl ClusterView<'_> {
@@ -48,7 +52,60 @@ impl ClusterView<'_> {
         found.confirmed.extend(self.open_peer_port_findings());
         found.confirmed.extend(self.failing_login_findings());
         found.confirmed.extend(self.removed_token_finding());
+        found.confirmed.extend(self.unlisted_caller_finding());
+        found.confirmed.extend(self.exposed_credentials_finding());
         found.tentative.extend(self.tokens_differ_finding());
+    }
+
+    /// Returns the nodes whose reports have any `items`, and those items.
+    fn reported<T>(&self, items: fn(&Credentials) -> &[T]) -> (Vec<&QueriedNode>, Vec<&T>) {
+        let mut nodes = Vec::new();
+        let mut found = Vec::new();
+        for node in self.nodes {
+            let own = node.state().map_or(&[][..], |state| items(&state.credentials));
+            nodes.extend((!own.is_empty()).then_some(node));
+            found.extend(own);
+        }
+        (nodes, found)
+    }
+
+    /// Reports processes that call as nodes although no configuration lists them.
+    fn unlisted_caller_finding(&self) -> Option<Finding> {
+        let (nodes, ids) = self.reported(|it| &it.unlisted_callers);
+        let ids: Vec<String> = BTreeSet::from_iter(ids).iter().map(ToString::to_string).collect();
+        let text = format!(
+            "The nodes refuse calls from the node id {}, because no configuration lists it.",
+            ids.join(" and ")
+        );
+        let advice = "If that node belongs to the cluster, add it to the file of the other nodes. \
+                      Otherwise stop it.";
+        (!nodes.is_empty()).then(|| finding(Kind::NodeRefused, &nodes, text, advice))
+    }
+
+    /// Reports what to replace because removed hosts may still have it.
+    fn exposed_credentials_finding(&self) -> Option<Finding> {
+        let (nodes, exposed) = self.reported(|it| &it.exposed);
+        let has_key = exposed.iter().any(|it| it.has_node_key);
+        let has_certificate = exposed.iter().any(|it| it.has_certificate);
+        let (kept, replaced) = match (has_key, has_certificate) {
+            (false, false) => return None,
+            (true, false) => ("the node key", "the key in api.node_key_file"),
+            (false, true) => ("a node's certificate", "the CA in tls.ca_file"),
+            (true, true) => (
+                "the node key and a node's certificate",
+                "the key in api.node_key_file and the CA in tls.ca_file",
+            ),
+        };
+        let hosts: BTreeSet<&str> = exposed.iter().map(|it| it.host.as_str()).collect();
+        let text = format!(
+            "The nodes on {} were removed, but their disks may still have {kept}.",
+            Vec::from_iter(hosts).join(" and ")
+        );
+        let advice = format!(
+            "Unless those disks are erased, replace {replaced}. docs/operate/security.md has the \
+             steps."
+        );
+        Some(finding(Kind::CredentialsExposed, &nodes, text, &advice))
     }
 
     /// Reports each gap in authentication that would let a caller impersonate a node on the peer
@@ -121,14 +178,9 @@ impl ClusterView<'_> {
 
     /// Reports the nodes whose token files have tokens that the cluster has removed.
     fn removed_token_finding(&self) -> Option<Finding> {
-        let mut nodes = Vec::new();
-        let mut callers = BTreeSet::new();
-        for node in self.nodes {
-            let Some(state) = node.state() else { continue };
-            let removed = &state.credentials.removed_tokens;
-            nodes.extend((!removed.is_empty()).then_some(node));
-            callers.extend(removed.iter().map(|name| format!("`{}`", name.escape_debug())));
-        }
+        let (nodes, names) = self.reported(|it| &it.removed_tokens);
+        let callers: BTreeSet<_> =
+            names.iter().map(|name| format!("`{}`", name.escape_debug())).collect();
         if nodes.is_empty() {
             return None;
         }

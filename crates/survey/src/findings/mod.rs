@@ -244,6 +244,10 @@ kinds! {
     ProcessStalls = "process_stalls", Warning;
     /// Links lose packets.
     PacketLoss = "packet_loss", Warning;
+    /// A process calls as a node that no configuration lists.
+    NodeRefused = "node_refused", Info;
+    /// A removed host may still have credentials that the operator manages.
+    CredentialsExposed = "credentials_exposed", Info;
 }
 
 /// The problems that the checks have found after one round of queries to all nodes.

@@ -45,7 +45,7 @@ use crate::connect::dev::control::{self, Reply, Request};
 use crate::connect::dev::folder::{self, DevFolder};
 use crate::output;
 use crate::output::exit::{Exit, Failure};
-use crate::services::{certs, token};
+use crate::services::{certs, files, token};
 
 /// How long it may take until the ports of a killed cluster are free.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -161,6 +161,7 @@ fn run_cluster(args: &DevArgs, folder: DevFolder, env: &Env) -> Result<(), Failu
 fn ensure_node_key(folder: &DevFolder) -> Result<String, Failure> {
     let file = folder.dir().join("node.key");
     if !file.exists() {
+        files::ignore_secrets_in_git(folder.dir())?;
         replace_private(&file, format!("{}\n", token::generate_secret()).as_bytes())
             .map_err(|error| Failure::io("store the key of the nodes", &error))?;
     }
