@@ -133,6 +133,8 @@ remove_all_but_volumes() {
     delete poddisruptionbudgets --all
     delete networkpolicies --all
     delete configmaps paxos-dashboard
+    # Kubernetes deletes its Secret with it.
+    delete serviceaccounts paxos-node-key
 }
 
 # find_claims OPTION...: sets `claims` to those that kubectl selects, and to the deleted ones whose

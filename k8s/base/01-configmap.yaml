@@ -173,8 +173,8 @@ data:
     api:
       protocol_calls: false         # allow /prepare, /accept and /learn. They are for experiments, and
                                     # they interrupt the leader. `paxosd dev` allows them
-      # admin_calls: false          # allow `paxosd members` to change which acceptors vote. Whoever
-                                    # reaches a proposer can do it then. With tokens, those decide
+      # admin_calls: false          # let callers without credentials change the members. Commands on
+                                    # a node's machine never need this. With tokens, those decide
       # tokens_file: tokens.yaml    # the tokens of callers; without it, everybody may read and write
       # node_key_file: node.key     # the key by which nodes know each other when callers need tokens
       # cors_origins: []            # websites whose pages may call the API, such as [https://app.example.com]

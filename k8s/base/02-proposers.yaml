@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 4b48c1eb
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 8d68b4aa
 # The proposers: one of them leads, and puts the commands in order. They keep nothing on disk.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -101,6 +101,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 3001
@@ -164,6 +166,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -175,6 +180,10 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
 ---
 apiVersion: v1
 kind: Service
@@ -247,6 +256,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 3002
@@ -297,6 +308,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -306,6 +320,10 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
 ---
 apiVersion: v1
 kind: Service
@@ -378,6 +396,8 @@ spec:
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 3003
@@ -428,6 +448,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -437,3 +460,7 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]

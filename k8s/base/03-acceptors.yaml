@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: e2bd1140
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: b96e746e
 # The acceptors: their votes decide, and their volumes are the memory of the cluster.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -147,6 +147,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 4001
@@ -205,6 +207,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -219,6 +224,10 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
 ---
 apiVersion: v1
 kind: Service
@@ -328,6 +337,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 4002
@@ -376,6 +387,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -388,6 +402,10 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
 ---
 apiVersion: v1
 kind: Service
@@ -497,6 +515,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 4003
@@ -545,6 +565,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -557,3 +580,7 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 1f829033
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: d43fb66a
 # The learners: each keeps all values in order on its volume, and serves reads.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -138,6 +138,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 5001
@@ -203,6 +205,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -217,6 +222,10 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
 ---
 apiVersion: v1
 kind: Service
@@ -317,6 +326,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 5002
@@ -369,6 +380,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -381,3 +395,7 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]

@@ -13,3 +13,4 @@ resources:
   - 07-nodeport-services.yaml
   - 08-disruption-budgets.yaml
   - 09-network-policies.yaml
+  - 10-node-key.yaml

@@ -99,6 +99,8 @@ spec:
               value: /var/lib/paxosd
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: 5003
@@ -152,6 +154,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -164,3 +169,7 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]

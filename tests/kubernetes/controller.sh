@@ -84,6 +84,20 @@ upgrade_from_the_release() {
     start_writer "$(address_of client-services -n paxos):80"
     deploy 0
     reaches applied
+    expect_closed "$(address_of proposer1 -n paxos):3001"
+}
+
+# A new deployment keeps the generated key, unless its account was deleted.
+replace_the_node_key() {
+    local key
+    key=$(node_key paxos-node-key -n paxos)
+    deploy 0
+    [[ $(node_key paxos-node-key -n paxos) == "$key" ]] || fail 'the node key has changed'
+    kubectl delete serviceaccount paxos-node-key -n paxos
+    kubectl wait --for=delete secret/paxos-node-key -n paxos --timeout=60s
+    deploy 0
+    [[ $(node_key paxos-node-key -n paxos) != "$key" ]] || fail 'the node key has stayed'
+    soon 'leader: proposer2' paxosd_in client1 members lead proposer2
 }
 
 change_the_members() {
@@ -262,6 +276,7 @@ change_a_secured_cluster() {
 }
 
 upgrade_from_the_release
+replace_the_node_key
 end_load learner{1,2}
 start_writer "$service"
 change_the_members

@@ -104,7 +104,7 @@ impl Pods {
         }
         for mount in list(&container["volumeMounts"]) {
             let from = match text(&mount["name"]).as_str() {
-                "config" => config_map.to_owned(),
+                "config" | "node-key" => config_map.to_owned(),
                 _ => self.title(&name),
             };
             let mode = if mount["readOnly"] == true { ":ro" } else { "" };
@@ -223,6 +223,8 @@ fn config_map() -> TempDir {
     let version = dir.path().join("..version");
     fs::create_dir(&version).expect("it is empty");
     fs::write(version.join("cluster.yaml"), configuration()).expect("the disk has space");
+    // The same directory stands for the Secret with the node key.
+    fs::write(dir.path().join("node.key"), "k".repeat(32)).expect("the disk has space");
     symlink("..version", dir.path().join("..data")).expect("it is empty");
     symlink("..data/cluster.yaml", dir.path().join("cluster.yaml")).expect("it is empty");
     dir

@@ -20,7 +20,7 @@ use set::Set;
 use testkit::documents::{path, read};
 
 /// The files of the base, in the order in which they are applied.
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "00-namespace.yaml",
     "01-configmap.yaml",
     "02-proposers.yaml",
@@ -31,6 +31,7 @@ const FILES: [&str; 10] = [
     "07-nodeport-services.yaml",
     "08-disruption-budgets.yaml",
     "09-network-policies.yaml",
+    "10-node-key.yaml",
 ];
 
 /// The objects of the base.

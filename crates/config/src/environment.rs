@@ -30,6 +30,10 @@ pub fn variable<'e>(env: &'e Env, name: &str) -> Option<&'e str> {
     env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
+/// Names the node key that applies if the configuration has none. The Kubernetes manifests set it,
+/// so that their generated key does not replace one that the operator has configured.
+const DEFAULT_NODE_KEY_VARIABLE: &str = "PAXOSD_DEFAULT_NODE_KEY_FILE";
+
 const VARIABLE_PREFIX: &str = "PAXOSD";
 const VARIABLE_PART_SEPARATOR: &str = "__";
 
@@ -75,6 +79,31 @@ pub(super) fn apply_variables(
             config
         }
     }
+}
+
+/// Sets `api.node_key_file` to the default from `env`, unless it is set.
+pub(super) fn apply_default_node_key(config: &mut Config, env: &Env) {
+    if let Some(file) = variable(env, DEFAULT_NODE_KEY_VARIABLE)
+        && config.api.node_key_file.is_empty()
+    {
+        file.clone_into(&mut config.api.node_key_file);
+        config.source.variables.insert(node_key_path(), DEFAULT_NODE_KEY_VARIABLE.to_owned());
+    }
+}
+
+impl Config {
+    /// Returns whether the node key is the default from the environment, and not a configured one.
+    #[must_use]
+    pub fn has_default_node_key(&self) -> bool {
+        self.source
+            .variables
+            .get(&node_key_path())
+            .is_some_and(|it| it == DEFAULT_NODE_KEY_VARIABLE)
+    }
+}
+
+fn node_key_path() -> KeyPath {
+    KeyPath::top("api").key("node_key_file")
 }
 
 /// Builds an error that points to the environment variable `name`.

@@ -119,6 +119,7 @@ impl Config {
         ConfigErrors::ok_if_empty(config.expand_machines())?;
         let mut errors = Vec::new();
         let mut config = environment::apply_variables(config, env, &mut errors);
+        environment::apply_default_node_key(&mut config, env);
         config.seeds = identity::read_seeds(env, &mut errors);
         errors.extend(rules::check(&config));
         ConfigErrors::ok_if_empty(errors)?;

@@ -231,7 +231,9 @@ fn accepts_calls_from(node: &Config, peer: &Config) -> bool {
     if requires_tls(node) {
         has_tls(peer)
     } else {
-        !demands_key || !peer.api.node_key_file.is_empty()
+        let has_same_key = !peer.api.node_key_file.is_empty()
+            && peer.has_default_node_key() == node.has_default_node_key();
+        !demands_key || has_same_key
     }
 }
 

@@ -130,10 +130,13 @@ impl Rules<'_> {
             (&api.tokens_file, "access", "tokens.yaml"),
             (&api.node_key_file, "access", "node.key"),
         ];
+        let mounts = &container(deployment)["volumeMounts"];
+        let generated_key_mount = &named(mounts, "node-key")["mountPath"];
         for (file, volume, key) in files {
-            let mount = &named(&container(deployment)["volumeMounts"], volume)["mountPath"];
+            let mount = &named(mounts, volume)["mountPath"];
             let wanted = match self.flavour {
                 Flavour::MinikubeTls => format!("{}/{key}", text(mount)),
+                _ if key == "node.key" => format!("{}/{key}", text(generated_key_mount)),
                 Flavour::Base | Flavour::Minikube | Flavour::Production => String::new(),
             };
             self.expect(*file == wanted, || {
@@ -173,6 +176,9 @@ impl Rules<'_> {
         self.expect(mount.is_string() && mount == variable, || {
             format!("Deployment {name}: mounts the accepted file at {mount}, not {variable}")
         });
+        let items = json!([{"key": "token", "path": "node.key"}]);
+        let secret = json!({"secretName": "paxos-node-key", "items": items});
+        wanted.push(json!({"name": "node-key", "secret": secret}));
         if self.flavour == Flavour::MinikubeTls {
             wanted.push(json!({"name": "access", "secret": {"secretName": "paxos-access"}}));
             // Its own, so that it cannot play another node.

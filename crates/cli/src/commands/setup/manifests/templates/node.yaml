@@ -144,6 +144,8 @@ spec:
 {{end}}
             - name: PAXOSD_CONTROLLER_DIR
               value: /etc/paxosd-controller
+            - name: PAXOSD_DEFAULT_NODE_KEY_FILE
+              value: /etc/paxosd-node-key/node.key
           ports:
             - name: api
               containerPort: {{api_port}}
@@ -232,6 +234,9 @@ spec:
             - name: controller
               mountPath: /etc/paxosd-controller
               readOnly: true
+            - name: node-key
+              mountPath: /etc/paxosd-node-key
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -248,3 +253,7 @@ spec:
             sources:
               - configMap: {name: paxos-accepted, optional: true}
               - configMap: {name: paxos-controller, optional: true}
+        - name: node-key
+          secret:
+            secretName: paxos-node-key
+            items: [{key: token, path: node.key}]
