@@ -101,8 +101,10 @@ fn the_key_alone_shows_no_values_in_a_report() {
     };
     assert_eq!(read_with_disk_of(&group.site, "m1", member.peer_port, true), 200);
     group.site.wait("a member sees the value", || report(&[&key, &proof]).body.contains("secret"));
-    let report = report(&[&key]);
-    assert!(report.status == 200 && !report.body.contains("secret"), "{}", report.body);
+    // The key alone counts only once the learner knows that no users are enabled.
+    group.site.wait("the key gets a report", || report(&[&key]).status == 200);
+    let report = report(&[&key]).body;
+    assert!(report.contains("recent_learned_values") && !report.contains("secret"), "{report}");
 }
 
 #[test]

@@ -47,7 +47,9 @@ fn a_caller_without_credentials_can_do_only_what_the_manual_lists() {
             // `/cluster` shows a value only after its next survey.
             site.wait(&format!("{way}: {kind} at {url} allows: {expected}"), || {
                 let found = abilities(&url);
-                eprintln!("{way}: {kind} at {url}: {found}");
+                if found != expected {
+                    eprintln!("{way}: {kind} at {url}: {found}");
+                }
                 found == expected
             });
         }
@@ -65,7 +67,7 @@ fn abilities(url: &str) -> String {
     let succeeds = |path: &str, body: &str| call(path, body).0 == 200;
     let is_admitted = |path: &str, body: &str| {
         let (status, text) = call(path, body);
-        ![401, 403, 404, 405, 421].contains(&status) && !text.contains("need a token")
+        ![401, 403, 404, 405, 421, 501].contains(&status) && !text.contains("need a token")
     };
     let of_role = |role: &str, path: &str| [path.to_owned(), format!("/{role}{path}")];
     let reads = ["/read", "/get-values", "/learner/get-values", "/cluster", "/learner/view-logs"];
@@ -114,7 +116,12 @@ fn curl(url: &str, body: &str, headers: &[&str]) -> (u16, String) {
 fn start_dev(site: &mut Site) -> Vec<Port> {
     write_local_config(site, &read("config/cluster.yaml"));
     spawn(site, &["dev", "--config", "cluster.yaml", "--data", "data"]);
-    ports_of_nodes(site)
+    let mut ports = ports_of_nodes(site);
+    site.wait("it shows its page", || site.log("cluster").contains("In another terminal"));
+    let log = site.log("cluster");
+    let page = log.lines().map(str::trim).find(|line| line.starts_with("http://")).unwrap();
+    ports.push(("page with the buttons", page.trim_end_matches('/').to_owned()));
+    ports
 }
 
 fn start_nodes(site: &mut Site, config: &str) -> Vec<Port> {

@@ -51,10 +51,10 @@ fn start_client_with_own_file(cluster: &mut Cluster) -> String {
 
 /// Waits until `name` has logged that its links from and to `peer` are up.
 fn wait_for_links(cluster: &Cluster, name: &str, peer: &str) {
+    let id = format!("node={} ", cluster.config.named(peer).unwrap().id.get());
     cluster.poll(&format!("{name} has links with {peer}"), || {
         let log = cluster.log(name);
-        let is_up =
-            |text: &&str| log.lines().any(|line| line.contains(text) && line.contains(peer));
+        let is_up = |text: &&str| log.lines().any(|line| line.contains(text) && line.contains(&id));
         ["inbound link is up", "outbound link is up"].iter().all(is_up).then_some(())
     });
 }
