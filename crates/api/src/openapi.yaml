@@ -1325,10 +1325,12 @@ paths:
           application/json:
             schema:
               type: object
-              required: [leader]
+              minProperties: 1
+              maxProperties: 1
               additionalProperties: false
               properties:
                 leader: {type: string, description: A proposer or its machine.}
+                unpin: {type: boolean, enum: [true], description: Lets the leader hand over by itself again.}
       responses: *members-responses
   /backup:
     get:

@@ -126,6 +126,9 @@ pub struct Leader {
     /// The number of the leader's ballot, if an acceptor has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposal_number: Option<u64>,
+    /// Whether an operator has chosen this leader, so that it never hands over by itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pinned: bool,
 }
 
 /// How many of the member acceptors, or of the member learners, are healthy.

@@ -240,7 +240,10 @@ fn the_leader_moves_to_each_machine_and_no_write_fails() {
         let told = done(&cluster, &format!("members lead machine{number}"));
         assert_eq!(told, format!("leader: machine{number}\n"));
         assert_eq!(cluster.leader(), format!("proposer{number}"));
+        assert!(run(&cluster, "status").1.contains("leader pinned"));
     }
+    assert_eq!(done(&cluster, "members lead --unpin"), "leader: machine1\n");
+    assert!(!run(&cluster, "status").1.contains("leader pinned"));
     load.wait_for(&cluster, 10);
     assert_eq!(load.finish().others().len(), 0);
 

@@ -62,8 +62,10 @@ fn members_apply_carries_out_a_held_removal_even_of_the_leader() {
     site.wait_for("get proposer4 /members", "held");
     wait_for_words(&site, "The file of proposer1 removes acceptor4");
 
-    let refused = site.run("members apply --config cluster.yaml");
-    assert_eq!(refused.status.code(), Some(4), "the user's file lists it: {}", text(&refused));
+    for line in ["members apply --config cluster.yaml", "members apply"] {
+        let refused = site.run(line);
+        assert_eq!(refused.status.code(), Some(4), "the user's file lists it: {}", text(&refused));
+    }
     let applied = site.ok("members apply --config old.yaml");
     assert!(applied.contains("members: machine1, machine2, machine3\n"), "{applied}");
 }

@@ -160,10 +160,9 @@ fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
         voting.iter().flat_map(|role| rollout.cluster.names_of(*role)).collect();
     for name in &voting {
         let held = Some(released::LAST_FORMAT);
-        // A proposer that has just started reports version 1 until a learner has told it more.
-        let known = || Some(rollout.format_of(name)).filter(|format| *format >= held);
-        let format = rollout.cluster.poll(&format!("{name} knows the format"), known);
-        assert_eq!(format, held, "{name}: the way back is open");
+        let format =
+            rollout.cluster.poll(&format!("{name} knows the format"), || rollout.format_of(name));
+        assert_eq!(Some(format), held, "{name}: the way back is open");
     }
     rollout.replace_all(Version::Released, &mut rng);
     rollout.replace_all(Version::Newest, &mut rng);

@@ -55,7 +55,10 @@ struct MembersBody {
 #[serde(deny_unknown_fields)]
 struct LeaderBody {
     /// The new leader: a proposer's name or id, or the name of its machine.
-    leader: String,
+    leader: Option<String>,
+    /// Instead of naming a leader, lets the present one hand over by itself again.
+    #[serde(default)]
+    unpin: bool,
 }
 
 /// Serves `/members` on a proposer.
@@ -147,12 +150,20 @@ impl MembersService {
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_call_allowed(&mut request).await?;
         let timeout = change_timeout(&request)?;
-        let LeaderBody { leader } =
-            parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
-        let successor = self.find_proposer(&leader)?;
-        Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
-        let result =
-            self.run(coordinator::Request::MoveLeader(ProposerId(successor)), timeout).await?;
+        let body = parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
+        let wanted = match body {
+            LeaderBody { leader: Some(leader), unpin: false } => {
+                let successor = self.find_proposer(&leader)?;
+                Origin::name_object(Some(self.names_with_machines([successor].into_iter())));
+                coordinator::Request::MoveLeader(ProposerId(successor))
+            }
+            LeaderBody { leader: None, unpin: true } => coordinator::Request::Unpin,
+            LeaderBody { .. } => {
+                return Err(Problem::bad_request("Invalid request")
+                    .detail("send either `leader` or `\"unpin\": true`"));
+            }
+        };
+        let result = self.run(wanted, timeout).await?;
         result.map_err(|failure| self.failure_error(&failure))?;
         self.members().await
     }

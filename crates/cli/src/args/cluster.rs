@@ -80,7 +80,11 @@ pub enum MembersCommand {
     /// Until the next election, that leader does not hand over by itself, even if it becomes slow.
     Lead {
         /// The new leader: a proposer by name or id, or its machine.
-        name: String,
+        #[arg(required_unless_present = "unpin")]
+        name: Option<String>,
+        /// Let the present leader hand over by itself again.
+        #[arg(long, conflicts_with = "name")]
+        unpin: bool,
     },
 }
 

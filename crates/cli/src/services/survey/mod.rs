@@ -313,7 +313,8 @@ pub(crate) fn status_headline(cluster: &Cluster, colour: bool) -> String {
     let health = machines::healthy_machines_summary(cluster).unwrap_or_else(|| {
         format!("{} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
     });
-    format!("{leader}; {votes}; {health}")
+    let is_pinned = cluster.leader.as_ref().is_some_and(|leader| leader.is_pinned);
+    format!("{leader}; {votes}; {health}{}", if is_pinned { "; leader pinned" } else { "" })
 }
 
 /// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
@@ -539,7 +540,12 @@ mod tests {
         };
         let missing = vec!["acceptor2".to_owned(), "acceptor3".to_owned()];
         Cluster {
-            leader: Some(Leader { id: 1, name: "proposer1".to_owned(), proposal_number: None }),
+            leader: Some(Leader {
+                id: 1,
+                name: "proposer1".to_owned(),
+                proposal_number: None,
+                is_pinned: false,
+            }),
             quorum: Votes { need: 2, have: 1, missing },
             nodes: config.nodes.iter().map(node).collect(),
             ..Cluster::default()

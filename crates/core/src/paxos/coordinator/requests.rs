@@ -30,6 +30,8 @@ pub enum Request {
     ApplyFile,
     /// Hand the leadership to this proposer.
     MoveLeader(ProposerId),
+    /// Let this leader hand over by itself again, although an operator has chosen it.
+    Unpin,
 }
 
 /// Why a [`Request`] has failed.
@@ -157,6 +159,13 @@ impl RunningRequest {
             }
             Stage::Beginning(Request::ApplyFile) => self.begin_apply(context, coordinator),
             Stage::Beginning(Request::MoveLeader(successor)) => begin_move(context, *successor),
+            Stage::Beginning(Request::Unpin) if is_leader(context) => {
+                context.proposer.unpin();
+                Ok(Step::Done)
+            }
+            Stage::Beginning(Request::Unpin) => {
+                Err(RequestFailure::Refused(ChangeRefusal::NotLeader))
+            }
             Stage::AwaitingEpoch { ending, members } => {
                 await_epoch(context, *ending, members, is_late)
             }

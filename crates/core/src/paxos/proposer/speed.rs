@@ -51,4 +51,9 @@ impl Proposer {
     pub const fn is_pinned_leader(&self) -> bool {
         self.phase.as_leading().is_some() && self.shared.handover_policy.is_pinned()
     }
+
+    /// Ends an operator's choice of this leader.
+    pub fn unpin(&mut self) {
+        self.shared.handover_policy.set_pinned(false);
+    }
 }

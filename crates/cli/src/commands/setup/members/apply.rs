@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use paxosd_client::internal::RawResponse;
+use paxosd_config::Config;
 use paxosd_survey::MembersResponse;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -25,8 +26,8 @@ const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Application<'a> {
     pub(super) nodes: &'a Nodes,
     pub(super) proposers: &'a [Endpoint],
-    /// The nodes of the file that the user has named, and so expects to take effect.
-    pub(super) own_file: Option<&'a Nodes>,
+    /// The user's own file, which the user expects to take effect.
+    pub(super) own_file: Option<&'a Config>,
     pub(super) timeout: Duration,
 }
 
@@ -53,9 +54,7 @@ impl Application<'_> {
     }
 
     async fn check_and_apply(&self, at_leader: &MembersResponse) -> Result<RawResponse, Failure> {
-        if let Some(own_file) = self.own_file {
-            check_no_listed_node_is_removed(at_leader, own_file)?;
-        }
+        check_removals_are_wanted(at_leader, self.own_file)?;
         send_to_leader(self.nodes, self.proposers, "/members/apply", &json!({}), self.timeout).await
     }
 
@@ -80,16 +79,20 @@ impl Application<'_> {
     }
 }
 
-/// Fails if the pending edit removes a node that the user's own file (`nodes`) still lists. The
-/// command applies the file of a machine, but the user expects their own file to take effect.
-fn check_no_listed_node_is_removed(
+/// Fails if the pending edit removes a node, unless the user's own file lacks that node too. The
+/// command applies the file of a machine, which may be an old one.
+fn check_removals_are_wanted(
     current: &MembersResponse,
-    nodes: &Nodes,
+    own_file: Option<&Config>,
 ) -> Result<(), Failure> {
-    let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
+    let is_listed = |name: &String| own_file.is_none_or(|file| file.named(name).is_some());
     let Some(edit) = current.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
         return Ok(());
     };
+    if own_file.is_none() {
+        return Err(Failure::new(Exit::Refused, format!("the pending edit {}", edit.described()))
+            .hint("name the right file with --config, or the nodes with `paxosd members remove`"));
+    }
     let (owner, hint) = if edit.is_of_others {
         ("most machines", "give them your file; if theirs is right, name that with --config")
     } else {

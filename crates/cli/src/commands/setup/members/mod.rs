@@ -21,6 +21,7 @@ use self::removal::{
 };
 use crate::args::{Format, MembersArgs, MembersCommand};
 use crate::connect::client::client_for_endpoints;
+use crate::connect::config::{has_cluster_file, load_cluster_config_as_written};
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
@@ -28,6 +29,7 @@ use crate::output::exit::{Exit, Failure};
 use crate::services::init_dir::update_admin_file;
 
 const MEMBERS_PATH: &str = "/members";
+const LEADER_PATH: &str = "/members/leader";
 
 /// How long the proposers may take to respond to `GET /members`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +42,8 @@ enum Action<'a> {
     ApplyFile,
     /// Makes the proposer or the machine `to` the leader.
     MoveLeader { to: &'a str },
+    /// Ends the operator's choice of the leader.
+    Unpin,
     /// Removes the machines `names` from the cluster's table of machines.
     RemoveMachines { command: &'a MembersCommand, names: &'a [String], leaving: Vec<Leaving<'a>> },
     /// Adds, removes or replaces acceptors and learners in one request. `leaving` names the nodes
@@ -54,7 +58,8 @@ impl<'a> Action<'a> {
         let Some(command) = command else { return Self::Show };
         match command {
             MembersCommand::Apply => Self::ApplyFile,
-            MembersCommand::Lead { name } => Self::MoveLeader { to: name },
+            MembersCommand::Lead { name: Some(name), .. } => Self::MoveLeader { to: name },
+            MembersCommand::Lead { name: None, .. } => Self::Unpin,
             MembersCommand::Remove { names } => match find_leaving_machines(names, current) {
                 Some(leaving) => Self::RemoveMachines { command, names, leaving },
                 None => Self::ChangeNodes { command, leaving: names },
@@ -98,20 +103,27 @@ pub(crate) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         warn_if_certificates_stay_valid(leaving, &current, &machines);
         Ok::<_, Failure>(response)
     };
+    let print_leader = |response: &RawResponse| {
+        print_response(response, args.output, |members| display::leader_line(members, &machines))
+    };
     let response = match Action::resolve(args.order.as_ref(), &current) {
         Action::Show => {
             get_members_from_leader_if_needed(nodes, &current).await?.unwrap_or(first_response)
         }
         Action::ApplyFile => {
-            let own_file = (args.config.is_some() && args.at.urls.is_empty()).then_some(&found);
+            let has_file = has_cluster_file(args.config.as_deref(), env) || args.at.urls.is_empty();
+            let own_file =
+                has_file.then(|| load_cluster_config_as_written(args.config.as_deref(), env));
+            let own_file = own_file.transpose()?;
+            let own_file = own_file.as_ref();
             let application = Application { nodes, proposers: &proposers, own_file, timeout };
             application.run(current.clone()).await?
         }
         Action::MoveLeader { to } => {
-            let response = post_to_leader("/members/leader", json!({ "leader": to })).await?;
-            return print_response(&response, args.output, |members| {
-                display::leader_line(members, &machines)
-            });
+            return print_leader(&pin_leader(nodes, &proposers, to, timeout).await?);
+        }
+        Action::Unpin => {
+            return print_leader(&post_to_leader(LEADER_PATH, json!({ "unpin": true })).await?);
         }
         Action::RemoveMachines { command, names, leaving } => {
             if !force {
@@ -156,6 +168,28 @@ async fn send_to_leader(
 ) -> Result<RawResponse, Failure> {
     let post = Call::post(Effect::Write, path, body)?.for_leader();
     Ok(client_for_endpoints(&nodes.client, proposers, timeout)?.ask(&post).await?)
+}
+
+/// Makes `name` the leader, and returns that leader's own confirmation.
+///
+/// A proposer can miss its appointment and still win the election, for example just after its
+/// start. Only a request that it handles as the leader is sure to pin it.
+async fn pin_leader(
+    nodes: &Nodes,
+    proposers: &[Endpoint],
+    name: &str,
+    timeout: Duration,
+) -> Result<RawResponse, Failure> {
+    const ATTEMPTS: usize = 4;
+    let body = json!({ "leader": name });
+    for _ in 0..ATTEMPTS {
+        let response = send_to_leader(nodes, proposers, LEADER_PATH, &body, timeout).await?;
+        if parse_members_response(&response)?.is_leader {
+            return Ok(response);
+        }
+    }
+    Err(Failure::new(Exit::Unavailable, format!("{name} has not stayed the leader"))
+        .hint("`paxosd why` says why the leader changes"))
 }
 
 /// Requests the current members from the first of `proposers` that responds.
