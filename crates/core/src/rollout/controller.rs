@@ -28,6 +28,8 @@ pub struct Situation {
     pub has_copy: bool,
     /// Whether the stored copy is the file in the `ConfigMap`.
     pub is_accepted: bool,
+    /// Whether the file differs from the stored copy in more than which nodes it lists.
+    pub changes_settings: bool,
     /// Whether the stored report says that a file with this text has been applied.
     pub was_applied: bool,
     /// The nodes that have a volume claim.
@@ -156,12 +158,12 @@ impl Controller {
 /// Returns the ledger with the nodes of `listing`.
 fn admit(situation: &Situation, listing: &Listing, observed: &Observed) -> Result<Ledger, Reuse> {
     let mut deployed: Names = observed.deployments.keys().cloned().collect();
-    let Some(ledger) = &situation.ledger else {
+    if situation.ledger.is_none() {
         // Before the first ledger, a claim is the only sign that a node was once created.
         deployed.extend(situation.claimed.iter().cloned());
-        return Ledger::default().admit(listing, &deployed, &situation.claimed);
-    };
-    ledger.admit(listing, &deployed, &situation.claimed)
+    }
+    let ledger = situation.ledger.clone().unwrap_or_default();
+    ledger.admit(listing, &deployed, &situation.claimed, situation.changes_settings)
 }
 
 /// Waits until a node has accepted the file. Nodes fall back on the accepted copy, so it must not

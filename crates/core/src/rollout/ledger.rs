@@ -102,6 +102,9 @@ impl Ledger {
     /// somebody has already made its Deployment. `deployed` and `claimed` are the nodes that have a
     /// Deployment and a volume claim.
     ///
+    /// A removed node returns with its volume if the edit changes nothing else. An edit that does
+    /// is more likely an old file than an undo.
+    ///
     /// # Errors
     /// When a new node would get the name or the id of another node, or old data.
     pub fn admit(
@@ -109,7 +112,13 @@ impl Ledger {
         listing: &Listing,
         deployed: &Names,
         claimed: &Names,
+        changes_settings: bool,
     ) -> Result<Self, Reuse> {
+        let is_known = |(name, identity): (&String, &Identity)| {
+            self.0.get(name).is_some_and(|own| own.identity == *identity)
+        };
+        let is_undo =
+            !changes_settings && listing.iter().all(is_known) && self.leaving(listing).is_empty();
         let mut next = self.clone();
         for (name, &identity) in listing {
             let own = self.0.get(name);
@@ -124,7 +133,9 @@ impl Ledger {
                 next.mark_created(name, identity);
                 continue;
             }
-            if !planted(Bug::ReuseVolume) {
+            let has_own_id = self.owners_of(name, identity.id).all(|(owner, _)| owner == name);
+            let returns = is_undo && has_own_id && claimed.contains(name);
+            if !returns && !planted(Bug::ReuseVolume) {
                 self.check_unused(name, identity.id, claimed)?;
             }
             next.0.insert(name.clone(), Entry { identity, stage: Stage::Planned });
@@ -223,6 +234,17 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_node_returns_with_its_volume_if_nothing_else_changes() {
+        let all = [("acceptor1", 4), ("client1", 9), ("learner1", 7)];
+        let ledger = admit(&all, &[], &["learner1"]).unwrap();
+        assert_eq!(ledger.at_stage(Stage::Planned), names(&["learner1"]));
+        let refused = Err(Reuse::Name("learner1".to_owned()));
+        assert_eq!(admit(&all, &[], &[]), refused);
+        assert_eq!(admit(&all[1..], &[], &["learner1"]), refused);
+        assert_eq!(admit(&[&all[..], &[("client2", 10)]].concat(), &[], &["learner1"]), refused);
+    }
+
+    #[test]
     fn a_removed_name_stays_used_when_a_person_gives_its_id_to_another_node() {
         let ledger = admit(&[("learner9", 7)], &["learner9"], &[]).unwrap();
         assert!(ledger.at_stage(Stage::Created).contains("learner9"));
@@ -246,7 +268,7 @@ mod tests {
             (name.to_owned(), Identity { id: NodeId::new(id).unwrap(), role })
         };
         let listing = nodes.iter().map(entry).collect();
-        Ledger::parse(STORED).admit(&listing, &names(deployed), &names(claimed))
+        Ledger::parse(STORED).admit(&listing, &names(deployed), &names(claimed), false)
     }
 
     fn names(names: &[&str]) -> Names {

@@ -7,6 +7,8 @@
 //! 3. Restart the running nodes that need it, one at a time. A node that the leader reaches stops
 //!    only while the leader reaches all others (ADR 0066).
 //! 4. Stop the removed nodes, once the leader has confirmed twice that they are no members.
+//!
+//! No step ends a pod whose volume claim is being deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,6 +109,7 @@ impl Planner {
             .or_else(|| self.restart(cluster))
             .or_else(|| self.stop(cluster))
             .unwrap_or_else(|| self.finish(cluster));
+        let step = spare_deleted_claims(step, observed);
         self.has_restarted |= matches!(step, Step::Restart(_));
         step
     }
@@ -312,6 +315,20 @@ impl Planner {
         });
         cluster.wait_before_stop().or((!is_confirmed).then_some(Wait::Confirmation))
     }
+}
+
+/// Returns `step`, unless it would end a pod that keeps a deleted volume claim alive.
+fn spare_deleted_claims(step: Step, observed: &Observed) -> Step {
+    let mut ended = match &step {
+        Step::Start(names) => names.clone(),
+        Step::Restart(name) | Step::Stop(name) => [name.clone()].into(),
+        Step::WriteFile | Step::Wait(_) | Step::Done => return step,
+    };
+    ended.retain(|name| observed.deleted_claims.contains(name));
+    if ended.is_empty() || planted(Bug::EndPodOfDeletedClaim) {
+        return step;
+    }
+    Step::Wait(Wait::ClaimDeleted(ended))
 }
 
 #[cfg(test)]

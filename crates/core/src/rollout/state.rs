@@ -65,6 +65,9 @@ pub struct Observed {
     pub file_version: String,
     /// The Deployments that exist.
     pub deployments: BTreeMap<String, Deployment>,
+    /// The nodes whose volume claims are being deleted. Kubernetes keeps such a claim, and its
+    /// data, only until the pod ends.
+    pub deleted_claims: Names,
     /// The report of the leader, if a proposer says that it leads.
     pub leader: Option<Leader>,
 }

@@ -40,4 +40,7 @@ pub enum Wait {
     RestartByHand(Names),
     /// These Deployments are no longer needed, but the operator may not touch them.
     StopByHand(Names),
+    /// The next step would end the pods of these nodes, and so complete the deletion of their
+    /// volume claims.
+    ClaimDeleted(Names),
 }

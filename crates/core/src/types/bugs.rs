@@ -951,6 +951,8 @@ bugs! {
     ActWithOtherImage,
     /// The controller acts while all nodes are scaled to zero.
     ActWhileScaledDown,
+    /// A rollout restarts or stops a node whose volume claim is being deleted.
+    EndPodOfDeletedClaim,
     /// An operator takes the Lease while another operator holds and renews it.
     TakeHeldLease,
     /// A member starts its nodes although etcd has run beside its data.

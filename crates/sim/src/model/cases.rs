@@ -579,6 +579,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::AcceptUnusableFile, play: first_seeds_hold::<100> },
     Case { bug: Bug::ActWithOtherImage, play: first_seeds_hold::<100> },
     Case { bug: Bug::ActWhileScaledDown, play: first_seeds_hold::<1_000> },
+    Case { bug: Bug::EndPodOfDeletedClaim, play: first_seeds_hold::<500> },
     Case { bug: Bug::TakeHeldLease, play: first_seeds_hold::<100> },
     Case { bug: Bug::StartBesideEtcd, play: takeover::first_seeds_hold::<200> },
     Case { bug: Bug::FinishBesideEtcd, play: takeover::first_seeds_hold::<1_000> },

@@ -119,6 +119,9 @@ impl World {
             ledger: self.ledger.clone(),
             has_copy: !self.accepted.is_empty(),
             is_accepted: self.accepted.last() == Some(&file),
+            changes_settings: self.accepted.last().is_none_or(|copy| {
+                (copy.setting, copy.live_setting) != (file.setting, file.live_setting)
+            }),
             was_applied: self.controller.report.as_ref() == Some(&applied),
             claimed: names(self.claims.iter().copied()),
         };

@@ -30,6 +30,7 @@ impl World {
             is_file_written: **self.file() == *file,
             file_version: self.versions.len().to_string(),
             deployments: deployments.collect(),
+            deleted_claims: names(self.deleted_claims.iter().copied()),
             leader: self.responding_leader().and_then(|leader| self.leader_report(leader, file)),
         }
     }

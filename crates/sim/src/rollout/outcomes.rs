@@ -131,6 +131,10 @@ impl World {
                 let is_due = |node| self.is_hand_made(node) && self.has_old_setting(node);
                 ("at rest: restart by hand", self.holds_for(names, is_due))
             }
+            Wait::ClaimDeleted(names) => {
+                let is_deleted = |node| self.deleted_claims.contains(&node);
+                ("at rest: claim deleted", self.holds_for(names, is_deleted))
+            }
             Wait::StopByHand(names) => {
                 let is_due = |node| self.is_hand_made(node) && !file.lists(node);
                 ("at rest: stop by hand", self.holds_for(names, is_due))
@@ -167,6 +171,7 @@ impl World {
             acceptors().count() < 3 && acceptors().any(|node| self.has_old_setting(node));
         let obstacles = [
             ("a fault", !self.faults.is_empty()),
+            ("a deleted claim", !self.deleted_claims.is_empty()),
             ("a bad file", file.flaw.is_some() || file.setting.defect.is_some()),
             ("a bad image", self.deployments.values().any(|it| it.image.defect.is_some())),
             ("another image", self.has_other_image()),

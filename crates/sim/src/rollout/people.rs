@@ -71,6 +71,16 @@ impl World {
         }
     }
 
+    /// Deletes the claim of a running node, and then edits the file or runs the script.
+    pub(super) fn edit_beside_deleted_claim(&mut self) {
+        let is_used = |node: &Node| self.process(*node).is_some();
+        let used: Vec<Node> = self.claims.iter().copied().filter(is_used).collect();
+        let Some(node) = self.pick(used) else { return };
+        self.note("somebody deletes a claim that is in use", node);
+        self.deleted_claims.insert(node);
+        if self.one_in(2) { self.edit() } else { self.deploy() }
+    }
+
     fn edit(&mut self) {
         let mut file = self.edited_file();
         if self.one_in(7) {

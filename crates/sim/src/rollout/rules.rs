@@ -46,9 +46,17 @@ impl World {
     /// Judges a new accepted copy, and records its nodes.
     pub(super) fn record_acceptance(&mut self, file: &File) {
         assert!(file.flaw.is_none(), "no node can start from the accepted copy");
+        let is_undo = self.history.entrusted.is_subset(&file.nodes);
         for &node in &file.nodes {
             let is_new = self.history.entrusted.insert(node);
-            if is_new && (self.deployments.contains_key(&node) || self.claims.contains(&node)) {
+            let is_deployed = self.deployments.contains_key(&node);
+            let has_claim = self.claims.contains(&node);
+            let returns = is_new
+                && is_undo
+                && has_claim
+                && !is_deployed
+                && self.history.retired.remove(&node);
+            if is_new && !returns && (is_deployed || has_claim) {
                 self.history.created.insert(node);
             }
         }
@@ -92,6 +100,11 @@ impl World {
         }
     }
 
+    fn check_keeps_claim(&self, node: Node) {
+        let is_deleted = self.deleted_claims.contains(&node);
+        assert!(!is_deleted, "an operator completes the deletion of a claim");
+    }
+
     pub(super) fn check_controller_may_restart(&self, node: Node) {
         assert!(!self.is_hand_made(node), "the controller touches a hand-made Deployment");
         assert!(!self.is_scaled_down(node), "the controller restarts a node that is scaled down");
@@ -107,6 +120,7 @@ impl World {
     /// its new image. The user of the script accepts a pause if there are too few acceptors to
     /// avoid it: fewer than three, and one more for each voter that the file has given up.
     pub(super) fn check_restart(&mut self, node: Node, file: &File, is_script: bool) {
+        self.check_keeps_claim(node);
         // Nothing avoids a pause while the only proposer restarts.
         let is_only_proposer = file.with_role(Role::Proposer).eq([node]);
         for epoch in self.membership.epochs() {
@@ -132,6 +146,7 @@ impl World {
     /// Judges the deletion of the Deployment of `node`.
     pub(super) fn check_stop(&mut self, node: Node) {
         assert!(!self.file().lists(node), "a listed node is stopped");
+        self.check_keeps_claim(node);
         if !self.deployments.contains_key(&node) {
             return;
         }

@@ -45,6 +45,8 @@ pub(super) struct World {
     pub(super) pods: BTreeMap<Node, Pod>,
     pub(super) services: BTreeSet<Node>,
     pub(super) claims: BTreeSet<Node>,
+    /// The claims that somebody has deleted, and that only their pods keep alive.
+    pub(super) deleted_claims: BTreeSet<Node>,
     /// The accepted files, the oldest first. The last file is the copy.
     pub(super) accepted: Vec<Rc<File>>,
     pub(super) ledger: Option<Ledger>,
@@ -76,6 +78,7 @@ impl World {
             pods: BTreeMap::new(),
             services: BTreeSet::new(),
             claims: BTreeSet::new(),
+            deleted_claims: BTreeSet::new(),
             accepted: Vec::new(),
             ledger: None,
             lease: Lease { duration: LEASE_DURATION, ..Lease::default() },
@@ -112,6 +115,10 @@ impl World {
         self.is_turbulent = false;
         self.end_faults();
         self.settle();
+        if self.one_in(8) {
+            self.edit_beside_deleted_claim();
+            self.settle();
+        }
     }
 
     /// Lets `seconds` pass.
