@@ -48,23 +48,32 @@ fn read(directory: &Path, file_text: Option<&str>, now_s: u64) -> Option<Control
     let heartbeat = directory.join("heartbeat").canonicalize().ok()?;
     let value = |key| read_as_one_line(&heartbeat.with_file_name(key));
     let heartbeat_s = value("heartbeat")?.parse().ok()?;
-    let digest = file_text.map(|text| format!("{:016x}", xxh3_64(text.as_bytes())));
+    let file = value("file");
+    let is_about = |text: &str| file == Some(format!("{:016x}", xxh3_64(text.as_bytes())));
     Some(ControllerReport {
         state: value("state").unwrap_or_default(),
         reason: value("reason").unwrap_or_default(),
         since: value("since").unwrap_or_default(),
         heartbeat_s,
         age_s: now_s.saturating_sub(heartbeat_s),
-        is_about_present_file: digest.is_some() && digest == value("file"),
+        // If the `ConfigMap` is deleted, the report is about an empty text, and the pod keeps its file.
+        is_about_present_file: file_text.is_some_and(is_about) || is_about(""),
     })
 }
 
-/// Reads the beginning of a file. The text is untrusted and is shown in terminals, so line breaks
-/// and other control characters become spaces.
+/// Reads the beginning of a file. The text is untrusted and is shown in terminals, so its lines
+/// are joined with punctuation, and other control characters become spaces.
 fn read_as_one_line(path: &Path) -> Option<String> {
     let mut bytes = Vec::new();
     File::open(path).ok()?.take(VALUE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).replace(char::is_control, " ").trim().to_owned())
+    let mut joined = String::new();
+    for line in String::from_utf8_lossy(&bytes).lines().map(str::trim).filter(|it| !it.is_empty()) {
+        if !joined.is_empty() {
+            joined.push_str(if joined.ends_with(['.', ':']) { " " } else { "; " });
+        }
+        joined.push_str(&line.replace(char::is_control, " "));
+    }
+    Some(joined)
 }
 
 #[cfg(test)]
@@ -85,7 +94,10 @@ mod tests {
         write("heartbeat", "70\n");
         let report = read(dir.path(), None, 100).unwrap();
         assert_eq!((report.age_s, report.is_about_present_file), (30, false));
-        assert!(report.reason.starts_with("one two x"));
-        assert_eq!(u64::try_from(report.reason.len()), Ok(VALUE_BYTES_MAX));
+        assert!(report.reason.starts_with("one; two x"));
+        assert_eq!(u64::try_from(report.reason.len()), Ok(VALUE_BYTES_MAX + 1));
+
+        write("file", &format!("{:016x}", xxh3_64(b"")));
+        assert!(read(dir.path(), Some("nodes: []"), 100).unwrap().is_about_present_file);
     }
 }

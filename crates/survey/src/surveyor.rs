@@ -81,7 +81,7 @@ impl Surveyor {
             cluster.findings.retain(|finding| finding.kind != unresolved.kind);
             cluster.findings.push(unresolved);
         }
-        cluster.findings.sort_by_key(|finding| finding.severity);
+        cluster.findings.sort_by_key(Finding::order);
         cluster
     }
 
@@ -162,7 +162,7 @@ impl Surveyor {
         };
         let needs_confirmation = !tentative.iter().all(is_confirmed) || is_new_directory_finding;
         confirmed.extend(tentative.iter().filter(|finding| is_confirmed(finding)).cloned());
-        confirmed.sort_by_key(|finding| finding.severity);
+        confirmed.sort_by_key(Finding::order);
         let cluster = Cluster {
             leader: leader.and_then(|id| leader_entry(&nodes, id)),
             can_write: view.can_write(),
@@ -258,6 +258,7 @@ fn leader_entry(nodes: &[QueriedNode], id: NodeId) -> Option<Leader> {
         id: id.get(),
         name: node.target.name.clone(),
         proposal_number: own_ballots.max(),
+        is_pinned: node.state().is_some_and(|state| state.is_pinned_leader),
     })
 }
 

@@ -2,7 +2,8 @@
 //! applied yet, and a controller that has stopped.
 
 use super::{ClusterView, Findings, Kind, finding};
-use crate::cluster::Finding;
+use crate::ask::QueriedNode;
+use crate::cluster::{Finding, Severity};
 use crate::{ControllerReport, ControllerState};
 
 /// The controller counts as stopped if its heartbeat is older than this. It writes one each minute,
@@ -14,8 +15,14 @@ impl ClusterView<'_> {
     /// Must run after `check_setup`, because it may replace the advice of `config_refused`.
     pub(super) fn check_controller(&self, found: &mut Findings) {
         let Some(report) = self.newest_controller_report() else { return };
+        found.confirmed.extend(self.few_acceptors_finding());
         if report.age_s > HEARTBEAT_AGE_MAX_S {
             return found.confirmed.push(stopped_finding(report));
+        }
+        if !report.is_about_present_file {
+            let text = "The controller has not reported on the present file yet.".to_owned();
+            let advice = "If this lasts, see `kubectl -n paxos describe pod paxos-controller-0`.";
+            return found.confirmed.push(finding(Kind::ControllerWorking, &[], text, advice));
         }
         let (kind, text) = match report.present_state() {
             None | Some(ControllerState::Applied) => return,
@@ -35,6 +42,42 @@ impl ClusterView<'_> {
         }
     }
 
+    /// Replaces the advice that would carry out an edit, while the controller has rejected that edit
+    /// or is still to carry it out. Must run after all other checks.
+    pub(super) fn leave_edit_to_controller(&self, found: &mut Findings) {
+        let Some(report) = self.running_controller() else { return };
+        let advice = match report.present_state() {
+            Some(ControllerState::Applied) => return,
+            Some(ControllerState::Rejected) => {
+                "First correct the file that the controller rejects."
+            }
+            Some(_) | None => "This may belong to the edit; see what the controller says.",
+        };
+        let is_member = |name: &String| self.node_named(name).is_some_and(|it| it.target.votes);
+        let follows_from_edit = |finding: &&mut Finding| {
+            let is = |kind: Kind| finding.kind == kind.word();
+            is(Kind::EditWaits)
+                || is(Kind::ConfigDiffers)
+                || (is(Kind::NodeDown) || is(Kind::HostUnresolved))
+                    && !finding.nodes.iter().any(is_member)
+        };
+        let all = found.confirmed.iter_mut().chain(&mut found.tentative);
+        for finding in all.filter(follows_from_edit) {
+            advice.clone_into(&mut finding.advice);
+        }
+    }
+
+    /// Reports that an edit has left too few acceptors to survive the failure of one.
+    fn few_acceptors_finding(&self) -> Option<Finding> {
+        let is_edited =
+            self.nodes.iter().any(|it| it.state().is_some_and(|it| it.epoch_number > 1));
+        let voters: Vec<_> = self.voting_acceptors().collect();
+        let text = "If one acceptor fails, nothing can be written.".to_owned();
+        (is_edited && (1..=self.quorum.need).contains(&voters.len())).then(|| {
+            finding(Kind::NoSpareAcceptor, &voters, text, "Keep at least three acceptors.")
+        })
+    }
+
     /// Returns the newest report of the controller, unless the controller has stopped.
     pub(super) fn running_controller(&self) -> Option<&ControllerReport> {
         self.newest_controller_report().filter(|report| report.age_s <= HEARTBEAT_AGE_MAX_S)
@@ -47,6 +90,14 @@ impl ClusterView<'_> {
             !report.is_about_present_file
                 || report.present_state() == Some(ControllerState::InProgress)
         })
+    }
+
+    /// Returns whether the controller is about to stop `node`, which misses its line until then.
+    pub(super) fn is_removed_by_controller(&self, node: &QueriedNode) -> bool {
+        let is_waiting =
+            |it: &ControllerReport| it.present_state() == Some(ControllerState::Waiting);
+        (self.is_controller_working() || self.running_controller().is_some_and(is_waiting))
+            && self.is_unlisted_by_leader(node)
     }
 
     /// Returns the report with the newest heartbeat. Of equally new reports, prefers that of a node
@@ -64,6 +115,15 @@ impl ClusterView<'_> {
         let is_rejected = report.present_state() == Some(ControllerState::Rejected);
         is_rejected && !report.reason.is_empty()
             || refusals.any(|refusal| report.reason.contains(refusal))
+    }
+}
+
+impl Finding {
+    /// Returns the key by which findings are sorted. After the errors comes the controller's report,
+    /// because it is the cause of what follows.
+    pub(crate) fn order(&self) -> (bool, bool, Severity) {
+        let is_from_controller = self.kind.starts_with("controller_");
+        (self.severity != Severity::Error, !is_from_controller, self.severity)
     }
 }
 

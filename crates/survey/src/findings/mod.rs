@@ -305,6 +305,7 @@ impl ClusterView<'_> {
         self.check_removed_machines(&mut found);
         self.check_survey_on_removed_machine(&mut found);
         self.check_cluster_name(&mut found);
+        self.leave_edit_to_controller(&mut found);
         found
     }
 

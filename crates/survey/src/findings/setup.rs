@@ -57,10 +57,8 @@ impl ClusterView<'_> {
     }
 
     fn config_refused_finding(&self) -> Option<Finding> {
-        // A node refuses the file that removes it, until the controller stops that node.
-        let is_leaving = |node| self.is_controller_working() && self.is_unlisted_by_leader(node);
         let is_refused = |(node, report): &(_, &NodeReport)| {
-            report.measured.config_refused && !is_leaving(*node)
+            report.measured.config_refused && !self.is_removed_by_controller(node)
         };
         let nodes: Vec<&QueriedNode> =
             self.reports().filter(is_refused).map(|(node, _)| node).collect();

@@ -452,6 +452,24 @@ fn the_newest_report_of_the_controller_counts() {
 }
 
 #[test]
+fn the_controller_comes_first_and_no_advice_carries_out_a_rejected_file() {
+    let mut findings = found(&with_controller(without(&["client2"]), "client1", "rejected", 0));
+    findings.sort_by_key(Finding::order);
+    let shown: Vec<_> = findings.iter().map(|it| (&*it.kind, &*it.advice)).collect();
+    let advice = "First correct the file that the controller rejects.";
+    assert_eq!(shown, [("controller_rejected", "Line 7 is the reason."), ("node_down", advice)]);
+}
+
+#[test]
+fn a_report_on_an_earlier_file_is_no_reason_to_be_content() {
+    let nodes = with(with_controller(healthy(), "client1", "applied", 0), "client1", |node| {
+        let report = node.result.as_mut().unwrap().state.controller.as_mut();
+        report.unwrap().is_about_present_file = false;
+    });
+    assert!(only(&nodes).text.contains("has not reported on the present file"));
+}
+
+#[test]
 fn a_refusal_is_reported_once_and_not_for_a_node_that_the_controller_removes() {
     let refusing = |refusal: &str| {
         with(healthy(), "client2", |node| {
