@@ -109,6 +109,13 @@ remove_controller() {
     done
 }
 
+# refuse_deleted_claims: stopping their pods would delete data that the user has not agreed to lose.
+refuse_deleted_claims() {
+    local deleted
+    deleted=$(deleted_claims 2>"$errors") || fail 3 kubernetes_silent "$(last_error)"
+    [[ -z $deleted ]] || fail 4 claims_deleted "$deleted"
+}
+
 remove_all_but_volumes() {
     local kind role
     say removing "$namespace"
@@ -284,6 +291,7 @@ elif ! namespace_is_there; then
     if [[ -n $(abandoned_claims) ]]; then remove_volumes; else say nothing_there "$namespace"; fi
 else
     refuse_shared_namespace
+    [[ -n $yes && -z $keep_data ]] || refuse_deleted_claims
     if [[ -z $yes ]] && ! yes_or_no ask_remove "$namespace" "$(context)"; then
         say nothing_removed
         exit 0

@@ -44,7 +44,7 @@ while (($# > 0)); do
             step_options+=("$1=$name")
             shift
             ;;
-        --at-once | --no-controller) step_options+=("$1") ;;
+        --at-once | --no-controller | --overwrite) step_options+=("$1") ;;
         --dry-run) dry_run=yes ;;
         --optimize) optimize=yes ;;
         --rebuild) rebuild=yes ;;

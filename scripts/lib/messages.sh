@@ -336,10 +336,22 @@ message added_by_hand 'the running ConfigMap has nodes that this script did not 
   Para mantê-los:   baixe o arquivo em uso e repita a sua edição nele:
     %s
   Para removê-los:  execute de novo com %s'
-message live_edit 'warning: somebody has edited the ConfigMap since the last deployment, and config/cluster.yaml would replace that edit. To keep it, fetch the running file first:
-  %s' \
-    'aviso: alguém editou o ConfigMap depois da última implantação, e config/cluster.yaml substituiria essa edição. Para mantê-la, baixe antes o arquivo em uso:
-  %s'
+message live_edit 'somebody has edited the ConfigMap, and config/cluster.yaml would undo that: %s. The cluster was not changed.
+  To keep the edit:  fetch the running file, and repeat your own changes in it:
+    %s
+  To undo it:        run this again with --overwrite' \
+    'alguém editou o ConfigMap, e config/cluster.yaml desfaria isso: %s. O cluster não foi alterado.
+  Para manter a edição:  baixe o arquivo em uso e repita nele as suas alterações:
+    %s
+  Para desfazê-la:       execute de novo com --overwrite'
+message claims_deleted 'these volume claims are being deleted, and their data is gone when their pods end: %s
+  To save the data:     take a backup now; see docs/operate/kubernetes.md, "Back up and restore"
+  To go on without it:  delete one of their pods at a time, and run ./deploy-paxos-k8s.sh' \
+    'estas claims de volume estão sendo apagadas, e os seus dados somem quando os pods terminarem: %s
+  Para salvar os dados:  faça um backup agora; veja docs/operate/kubernetes.md, "Back up and restore"
+  Para seguir sem eles:  apague um desses pods por vez e execute ./deploy-paxos-k8s.sh'
+message plan_empty '  give empty volumes to %s, whose volume claims are gone' \
+    '  dar volumes vazios a %s, cujas claims de volume não existem mais'
 message edited_meanwhile 'somebody has edited the ConfigMap during this run. Run this again to see the new plan.' \
     'alguém editou o ConfigMap durante esta execução. Execute de novo para ver o novo plano.'
 message nodes_changed_meanwhile 'the controller has created or stopped nodes since the plan was made, so this run changed nothing. Run this again.' \
@@ -669,6 +681,8 @@ message controller_waiting 'waiting' 'aguardando'
 message controller_rejected 'rejected' 'rejeitado'
 message controller_stale 'The controller has not updated this report for more than three minutes, or the clock of this computer is wrong.' \
     'O controlador não atualiza este relatório há mais de três minutos, ou o relógio deste computador está errado.'
+message controller_behind 'the controller has not reported on the present file yet' \
+    'o controlador ainda não informou sobre o arquivo atual'
 message controller_more 'more: %s' 'mais detalhes: %s'
 
 # What --help prints.
@@ -771,6 +785,8 @@ runs use them as defaults.
                     serves nobody meanwhile
   --remove NAME     remove this node, although somebody added it to the running
                     ConfigMap by hand; may be given again
+  --overwrite       undo the edits of the ConfigMap that config/cluster.yaml
+                    lacks
   --no-controller   do not install the controller; one that exists is updated
   --optimize        build a faster program, in more than twice the time
   --rebuild         build the image although the sources have not changed
@@ -807,6 +823,8 @@ próximas execuções os usam como padrão.
                     cluster não atende ninguém enquanto isso
   --remove NOME     remove este nó, embora alguém o tenha adicionado à mão ao
                     ConfigMap em uso; pode ser repetida
+  --overwrite       desfaz as edições do ConfigMap que faltam em
+                    config/cluster.yaml
   --no-controller   não instala o controlador; um que já exista é atualizado
   --optimize        constrói um programa mais rápido, em mais do dobro do tempo
   --rebuild         constrói a imagem mesmo sem mudança no código

@@ -358,3 +358,9 @@ node_log() {
             ;;
     esac
 }
+
+# deleted_claims: the volume claims of nodes that only their pods keep alive.
+deleted_claims() {
+    kubectl get persistentvolumeclaims -n "$namespace" -l role --request-timeout=10s \
+        -o 'jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}'
+}

@@ -226,7 +226,31 @@ leave_people_alone() {
         --raw "/api/v1/namespaces/paxos/pods/$(jq -r .metadata.name eviction)/eviction?dryRun=All"
     edit "$(line learner1 30)"
     reaches rejected 'learner1 has had a volume'
-    edit "$(without learner1)"
+    bash -euc "$(grep '^  ' <<<"$output")"
+    shown "$(grep -m 1 '^kubectl wait configmap' "$root/docs/operate/controller.md")"
+    reaches applied
+}
+
+# A quota holds a returning node back. Then somebody deletes the claim of that node.
+bring_back_and_lose_a_node() {
+    local pod
+    kubectl create quota pods -n paxos --hard=pods=1
+    edit "$(line learner3 13)"
+    reaches waiting 'exceeded quota'
+    kubectl delete quota pods -n paxos
+    # Kubernetes would wait for minutes before it tries again.
+    kubectl delete replicaset -n paxos -l app=learner3
+    reaches applied
+    soon learner3 paxosd_in client2 members
+    pod=$(kubectl get pods -n paxos -l app=learner3 -o name)
+    kubectl delete pvc learner3-data -n paxos --wait=false
+    reaches waiting 'learner3-data are being deleted'
+    soon learner3-data bash -c "$(declare -f paxosd_in); paxosd_in client2 why || true"
+    ! output=$(./cleanup-paxos-k8s.sh --keep-data --yes 2>&1) || fail "the cleanup has run: $output"
+    expect 'pods end: learner3-data'
+    edit "$(without learner3)"
+    reaches waiting 'The edit waits for learner3'
+    kubectl delete -n paxos "$pod"
     reaches applied
 }
 
@@ -290,6 +314,7 @@ survive 'name: paxos  ' 'name: other  ' 'paxos cannot change to other'
 undo_wrong_ports
 replace_a_lost_node
 leave_people_alone
+bring_back_and_lose_a_node
 delete_the_config_map
 return_to_the_script
 change_a_secured_cluster

@@ -252,18 +252,44 @@ YAML
     field ConfigMap.paxos-accepted .data.nodes | grep -x 'acceptor3 6 acceptor removed'
 }
 
-@test "after an edit of the ConfigMap, the script warns and says how to fetch the file" {
+@test "after an edit of the ConfigMap, the script stops and says how to fetch the file" {
     local fetch="kubectl get configmap paxos-config -n paxos -o 'jsonpath={.data.cluster\\.yaml}'"
     fetch+=' >config/cluster.yaml'
     deploy
     edit_setting "$STANDIN/running"
-    refused 0 'config/cluster.yaml would replace that edit' --dry-run
-    [[ $output == *'777 -> 300'*"$fetch"* ]]
+    refused 4 'config/cluster.yaml would undo that'
+    [[ $output == *"$fetch"*--overwrite* ]]
+    refused 0 '777 -> 300' --overwrite --dry-run
     add_acceptor4 "$STANDIN/running"
     refused 4 "$fetch"
     eval "$fetch"
     refused 0 'no pod restarts' --dry-run
-    [[ $output != *'would replace'* ]]
+    # Another setting may change in the fetched file.
+    sed -i 's/^  format: text /  format: json /' config/cluster.yaml
+    refused 0 'log.format' --dry-run
+}
+
+@test "the script restarts no node whose volume claim is being deleted" {
+    deploy
+    printf 'learner1-data\n' >"$STANDIN/deleted_claims"
+    refused 4 'their data is gone when their pods end: learner1-data' --dry-run
+    rm "$STANDIN/deleted_claims"
+    touch Cargo.lock
+    # shellcheck disable=SC2016 # The stand-in expands it.
+    during '^rollout restart' 'printf "learner1-data\nlearner2-data\n" >"$STANDIN/deleted_claims"'
+    run deploy
+    [[ $status -eq 4 && $output == *'are being deleted'* ]]
+}
+
+@test "the cleanup and the monitor name a volume claim that is being deleted" {
+    deploy
+    printf 'learner1-data\n' >"$STANDIN/deleted_claims"
+    : >"$STANDIN/calls"
+    run ./cleanup-paxos-k8s.sh --keep-data --yes
+    [[ $status -eq 4 && $output == *'pods end: learner1-data'* ]]
+    no_calls delete
+    run ./monitor.sh --target k8s --no-follow
+    [[ $output == *'pods end: learner1-data'* ]]
 }
 
 @test "an edit of the ConfigMap during the run stops it, and is not overwritten" {

@@ -108,6 +108,16 @@ impl Edit {
         self.nodes.iter().any(|node| matches!(node.change, NodeChange::Add | NodeChange::Remove))
     }
 
+    /// Returns the keys of the settings, and the names of the nodes, that both edits change.
+    pub(crate) fn subjects_in_common<'e>(&'e self, other: &'e Self) -> Vec<&'e str> {
+        let subjects = |edit: &'e Self| -> BTreeSet<&str> {
+            let keys = edit.settings.iter().filter_map(|change| change.split(':').next());
+            let changes = [NodeChange::Add, NodeChange::Remove, NodeChange::Move];
+            keys.chain(changes.into_iter().flat_map(|change| edit.names(change))).collect()
+        };
+        subjects(self).intersection(&subjects(other)).copied().collect()
+    }
+
     /// Returns the key and the new value of each changed setting, and the host of each new node.
     pub(crate) fn new_values(&self) -> impl Iterator<Item = (&str, &str)> {
         let changes = self.settings.iter();

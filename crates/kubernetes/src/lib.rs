@@ -52,6 +52,9 @@ const IMAGE_ANNOTATION: &str = "paxosd-image";
 /// Otherwise that takes up to 90 seconds.
 const REFRESH_ANNOTATION: &str = "paxosd-config";
 
+/// With fewer acceptors, the failure of one stops all writes.
+const SAFE_ACCEPTORS_MIN: usize = 3;
+
 /// The clock that the planner is given. It is monotonic, and starts at the time since 1970, so that
 /// a stored instant has about the same meaning in the next process.
 #[derive(Debug, Clone, Copy)]

@@ -74,6 +74,16 @@ impl Objects {
         claims.filter_map(|claim| Some(name_of(claim).strip_suffix("-data")?.to_owned())).collect()
     }
 
+    /// Returns the names of the nodes whose claims are being deleted.
+    pub(crate) fn nodes_with_deleted_claims(&self) -> Names {
+        let claims = self.of_kind("PersistentVolumeClaim").filter(|claim| {
+            !value_at(claim, "/metadata/deletionTimestamp").is_null()
+                && !text_at(claim, "/metadata/labels/role").is_empty()
+        });
+        let nodes = claims.filter_map(|claim| name_of(claim).strip_suffix("-data"));
+        nodes.filter(|node| self.pod(node).is_some()).map(str::to_owned).collect()
+    }
+
     /// Returns the settings that the pods' variables give to all nodes. The file may be valid only
     /// with them.
     pub(crate) fn shared_settings(&self) -> Env {

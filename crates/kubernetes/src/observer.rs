@@ -137,6 +137,7 @@ impl Responses {
             is_file_written: true,
             file_version: objects.get("ConfigMap", CONFIG_MAP).map_or("", version_of).to_owned(),
             deployments: deployments.collect(),
+            deleted_claims: objects.nodes_with_deleted_claims(),
             leader: self.leader(placement, desired),
         }
     }

@@ -69,6 +69,13 @@ impl<'o> Workload<'o> {
         reasons.into_iter().find(|reason| !reason.is_empty())
     }
 
+    /// Returns why Kubernetes creates no pod, such as a quota, in its own words.
+    pub(crate) fn creation_failure(self) -> Option<&'o str> {
+        let mut conditions = array_at(self.deployment, "/status/conditions").iter();
+        let failure = conditions.find(|it| text_at(it, "/type") == "ReplicaFailure")?;
+        self.pod.is_none().then(|| text_at(failure, "/message"))
+    }
+
     /// Returns whether the container has ended, and waits for its next start.
     pub(crate) fn is_crashing(self) -> bool {
         matches!(self.waiting_reason(), Some("CrashLoopBackOff" | "Error"))

@@ -33,6 +33,9 @@ pub struct DeployStepsArgs {
     /// Restart all nodes at the same time.
     #[arg(long)]
     pub at_once: bool,
+    /// Undo the edits of the ConfigMap that the local file lacks.
+    #[arg(long)]
+    pub overwrite: bool,
     /// Only show the plan.
     #[arg(long)]
     pub dry_run: bool,

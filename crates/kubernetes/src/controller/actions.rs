@@ -76,8 +76,7 @@ impl Actions<'_> {
         self.round.accepted.ledger.clone().unwrap_or_default()
     }
 
-    /// Creates the first of the nodes `names` that can be created. One node at a time fits well
-    /// into the duration of the Lease.
+    /// Creates the first of the nodes `names` that can be created.
     async fn create_first(&self, names: &Names) -> Result<(), ActionError> {
         let mut objects = self.round.objects.clone();
         objects.extend(self.api.list(Kind::SERVICE, "").await?);

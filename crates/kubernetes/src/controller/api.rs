@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper::header::{HeaderValue, USER_AGENT};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{
     AttachParams, DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams,
@@ -16,14 +17,19 @@ use tokio::time::timeout;
 
 use crate::json::{name_of, set, text_at, version_of};
 
-/// How long one call may take. Several calls must fit into the duration of the Lease.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a read may take.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a write may take. An admission webhook that is down delays it by up to 30 seconds.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long a command in a pod may take, including its start on a busy machine.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum length of the output of such a command, in bytes.
 const OUTPUT_BYTES_MAX: u64 = 4 << 20;
+
+const OWN_USER_AGENT: &str = concat!("paxosd-controller/", env!("CARGO_PKG_VERSION"));
 
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
@@ -70,6 +76,8 @@ pub(super) struct ApiError {
     why: String,
     /// The HTTP status of the response, if there was one.
     status: Option<u16>,
+    /// Whether another object has the name of the one to create.
+    is_name_taken: bool,
 }
 
 impl ApiError {
@@ -78,13 +86,18 @@ impl ApiError {
         Self { status: Some(CONFLICT), ..Self::new("act", &format!("{name} has changed")) }
     }
 
-    /// Returns whether the object has changed since it was read, or exists already.
+    /// Returns whether the object has changed since it was read, so that the next round may succeed.
     pub(super) fn is_conflict(&self) -> bool {
-        self.status == Some(CONFLICT)
+        self.status == Some(CONFLICT) && !self.is_name_taken
+    }
+
+    /// Returns the error for a Lease that could not be renewed in time.
+    pub(super) fn lease_expired() -> Self {
+        Self::new("renew the Lease", &"Kubernetes does not respond")
     }
 
     fn new(act: &str, why: &impl ToString) -> Self {
-        Self { act: act.to_owned(), why: why.to_string(), status: None }
+        Self { act: act.to_owned(), why: why.to_string(), status: None, is_name_taken: false }
     }
 }
 
@@ -100,6 +113,8 @@ impl Api {
         let mut config = Config::incluster().map_err(|error| ConnectError(error.to_string()))?;
         // A late write would rest on an old observation. The next round observes again instead.
         config.default_retry = false;
+        // Kubernetes also records this name as the manager of each field that the controller sets.
+        config.headers.push((USER_AGENT, HeaderValue::from_static(OWN_USER_AGENT)));
         let client = Client::try_from(config).map_err(|error| ConnectError(error.to_string()))?;
         Ok(Self { client })
     }
@@ -207,10 +222,13 @@ impl Api {
         request: Result<hyper::Request<Vec<u8>>, request::Error>,
     ) -> Result<Value, ApiError> {
         let request = request.map_err(|error| ApiError::new(act, &error))?;
-        match timeout(CALL_TIMEOUT, self.client.request(request)).await {
+        let wait_max = if request.method().is_safe() { READ_TIMEOUT } else { WRITE_TIMEOUT };
+        match timeout(wait_max, self.client.request(request)).await {
             Ok(Ok(object)) => Ok(object),
             Ok(Err(kube::Error::Api(status))) => {
-                Err(ApiError { status: Some(status.code), ..ApiError::new(act, &status.message) })
+                let is_name_taken = status.reason == "AlreadyExists";
+                let error = ApiError::new(act, &status.message);
+                Err(ApiError { status: Some(status.code), is_name_taken, ..error })
             }
             Ok(Err(error)) => Err(ApiError::new(act, &with_causes(&error))),
             Err(_) => Err(ApiError::new(act, &"Kubernetes does not respond")),

@@ -6,11 +6,35 @@ use super::OWN_POD;
 use super::report::State;
 use super::round::{Round, image_of};
 use crate::accepted::ACCEPTED;
+use crate::objects::Pod;
 use crate::workload::Workload;
-use crate::{CONFIG_MAP, CONTROLLER, join};
+use crate::{CONFIG_MAP, CONTROLLER, SAFE_ACCEPTORS_MIN, join};
 
 /// Returns the state and the reason to report for `action`, if that action succeeds.
 pub(super) fn describe(action: &Action, round: &Round) -> (State, String) {
+    let (state, reason) = describe_action(action, round);
+    let deleted = round.objects.nodes_with_deleted_claims();
+    if deleted.is_empty() {
+        return (state, reason);
+    }
+    let warning = describe_deleted_claims(&deleted, round);
+    // Rounds must follow quickly while the controller acts, for example on a replacement.
+    let state = if state == State::Applied { State::Waiting } else { state };
+    (state, format!("{warning}\n{reason}"))
+}
+
+fn describe_deleted_claims(names: &Names, round: &Round) -> String {
+    format!(
+        "The volume claims {} are being deleted. Their data is gone when their pods end, so the \
+         controller does not restart or stop those nodes. To save the data, take a backup now, or \
+         replace the nodes with new ones in the file. To go on without it, delete one pod at a \
+         time, and run {}.",
+        list(names.iter().map(|name| format!("{name}-data"))),
+        script_command(round, "./deploy-paxos-k8s.sh")
+    )
+}
+
+fn describe_action(action: &Action, round: &Round) -> (State, String) {
     let in_progress = |reason| (State::InProgress, reason);
     match action {
         Action::Accept(_) => in_progress("The file is accepted.".to_owned()),
@@ -37,7 +61,11 @@ fn describe_applied(round: &Round) -> String {
     let mut unused = round.objects.claimed_nodes();
     let removed = round.accepted.ledger.as_ref().map(|it| it.at_stage(Stage::Removed));
     unused.retain(|name| removed.as_ref().is_some_and(|removed| removed.contains(name)));
-    let applied = format!("The file is in force, with {count} nodes.");
+    let mut applied = format!("The file is in force, with {count} nodes.");
+    if round.config().is_some_and(|config| config.acceptors().len() < SAFE_ACCEPTORS_MIN) {
+        applied
+            .push_str(" If one acceptor fails, nothing can be written; three would survive that.");
+    }
     if unused.is_empty() {
         return applied;
     }
@@ -54,9 +82,12 @@ fn rejected(mistakes: &str, round: &Round) -> (State, String) {
     let edit = format!("Correct the file: kubectl edit configmap paxos-config -n {namespace}");
     let advice = match (round.objects.get("ConfigMap", CONFIG_MAP), has_copy) {
         (Some(_), false) => edit,
-        (Some(_), true) => {
-            format!("{edit}\nThe last accepted file is in the ConfigMap {ACCEPTED}.")
-        }
+        (Some(_), true) => format!(
+            "{edit}\nOr return to the last accepted file:\n  \
+             kubectl get configmap {ACCEPTED} -n {namespace} -o \
+             'go-template=data: {{cluster.yaml: {{{{index .data \"cluster.yaml\" | printf \"%q\"}}}}}}' | \
+             kubectl patch configmap {CONFIG_MAP} -n {namespace} --patch-file /dev/stdin"
+        ),
         (None, false) => {
             "No pod can start without it. ./deploy-paxos-k8s.sh creates it.".to_owned()
         }
@@ -76,8 +107,9 @@ fn describe_reuse(reuse: &Reuse, round: &Round) -> String {
         Reuse::Name(name) => (
             name,
             format!(
-                "{name} has had a volume, whose old data a new node must not get; choose a new \
-                 name and id, or delete that data and add {name} with ./deploy-paxos-k8s.sh"
+                "{name} has had a volume, so this may be an old file; to bring {name} back with \
+                 that volume, add its old line and change nothing else; for a new node, choose a \
+                 new name and id"
             ),
         ),
         Reuse::Id { name, owner } => (
@@ -145,13 +177,16 @@ fn describe_unlisted(names: &Names, round: &Round) -> String {
 fn describe_wait(wait: &Wait, round: &Round) -> (State, String) {
     let namespace = &round.namespace;
     let reason = match wait {
-        Wait::NotReady(names) => return describe_unready(names, round),
+        Wait::NotReady(names) => {
+            return describe_awaited("Waiting for a ready pod of", names, round);
+        }
         Wait::Unreached(names) => {
             format!("Waiting until the leader and the other nodes have links with {}.", list(names))
         }
         Wait::NoLeader => "Waiting for a leader. Until one responds, no node stops.".to_owned(),
         Wait::NoFile(names) => describe_missing_file(names, round),
-        Wait::Members => describe_members(round),
+        Wait::Members => return describe_members(round),
+        Wait::ClaimDeleted(names) => format!("The edit waits for {}.", list(names)),
         Wait::Confirmation => "Waiting for the leader to confirm the members again.".to_owned(),
         Wait::NoSpareVote(name) => format!(
             "{name} needs a restart, but writes would stop meanwhile. Add acceptors, or accept the \
@@ -169,24 +204,43 @@ fn describe_wait(wait: &Wait, round: &Round) -> (State, String) {
             delete_command(names, namespace)
         ),
     };
-    let needs_person =
-        matches!(wait, Wait::NoSpareVote(_) | Wait::RestartByHand(_) | Wait::StopByHand(_));
+    let needs_person = matches!(
+        wait,
+        Wait::NoSpareVote(_) | Wait::RestartByHand(_) | Wait::StopByHand(_) | Wait::ClaimDeleted(_)
+    );
     (if needs_person { State::Waiting } else { State::InProgress }, reason)
 }
 
-fn describe_unready(names: &Names, round: &Round) -> (State, String) {
+/// Describes the wait for the nodes `names`. The reason begins with `prefix`, unless one of them
+/// needs a person.
+fn describe_awaited(prefix: &str, names: &Names, round: &Round) -> (State, String) {
     let namespace = &round.namespace;
-    let workload = |name: &str| Workload::named(&round.objects, name);
-    let is_scaled_down =
-        |name: &&String| workload(name).is_some_and(|it| it.state() == PodState::ScaledDown);
-    if let Some(name) = names.iter().find(is_scaled_down) {
-        let reason = format!(
-            "{name} is scaled to 0, and the edit needs it. Delete its line, or start it: kubectl \
-             scale deployment {name} -n {namespace} --replicas=1"
-        );
-        return (State::Waiting, reason);
+    let obstacle = |name: &String| {
+        let workload = Workload::named(&round.objects, name)?;
+        if workload.state() == PodState::ScaledDown {
+            return Some(format!(
+                "{name} is scaled to 0, and the edit needs it. Delete its line, or start it: \
+                 kubectl scale deployment {name} -n {namespace} --replicas=1"
+            ));
+        }
+        let claim = format!("{name}-data");
+        if Pod::of(workload.deployment).has_claim()
+            && round.objects.get("PersistentVolumeClaim", &claim).is_none()
+        {
+            let script = script_command(round, "./deploy-paxos-k8s.sh");
+            return Some(format!(
+                "The volume claim {claim} is gone. {script} creates an empty one."
+            ));
+        }
+        // Each attempt names another pod, and would renew the report.
+        let failure = workload.creation_failure()?;
+        let why = failure.split_once(" is forbidden: ").map_or(failure, |(_, why)| why);
+        Some(format!("Kubernetes creates no pod for {name}: {why}"))
+    };
+    match names.iter().find_map(obstacle) {
+        Some(reason) => (State::Waiting, reason),
+        None => (State::InProgress, format!("{prefix} {}", describe_pods(names, round))),
     }
-    (State::InProgress, format!("Waiting for a ready pod of {}", describe_pods(names, round)))
 }
 
 /// Lists the nodes `names`, with what their pods wait for, and the command that shows more.
@@ -220,18 +274,20 @@ fn describe_missing_file(names: &Names, round: &Round) -> String {
     format!("Waiting for the file to reach {}.{}", list(names), detail.unwrap_or_default())
 }
 
-fn describe_members(round: &Round) -> String {
+fn describe_members(round: &Round) -> (State, String) {
     let waiting = "Waiting for the leader to change the members.";
-    let Some(members) = &round.responses.members else { return waiting.to_owned() };
+    let Some(members) = &round.responses.members else {
+        return (State::InProgress, waiting.to_owned());
+    };
     let running = members.change.iter().flat_map(|change| &change.waits_for);
     let pending =
         members.file.iter().flat_map(|edit| edit.waits_for.iter().chain(&edit.unconfirmed_by));
     let awaited: Names = running.chain(pending).cloned().collect();
     if awaited.is_empty() {
         let present = list(members.acceptors.iter().chain(&members.learners));
-        format!("{waiting} They are {present}; `paxosd members` says more.")
+        (State::InProgress, format!("{waiting} They are {present}; `paxosd members` says more."))
     } else {
-        format!("{waiting} It waits for {}", describe_pods(&awaited, round))
+        describe_awaited(&format!("{waiting} It waits for"), &awaited, round)
     }
 }
 
@@ -249,4 +305,47 @@ fn delete_command(names: &Names, namespace: &str) -> String {
 
 fn list(names: impl IntoIterator<Item: AsRef<str>>) -> String {
     join(names, ", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixture::{base_with_file, shipped_file};
+    use crate::json::set;
+
+    #[test]
+    fn a_deleted_claim_is_named_although_the_file_is_in_force() {
+        let round = changed("PersistentVolumeClaim", "learner1-data", |claim| {
+            set(claim, &["metadata", "deletionTimestamp"], "now");
+        });
+        let (state, reason) = describe(&Action::Report(Outcome::Applied), &round);
+        assert_eq!(state, State::Waiting);
+        assert!(
+            reason.starts_with("The volume claims learner1-data are being deleted"),
+            "{reason}"
+        );
+    }
+
+    #[test]
+    fn a_quota_is_quoted_without_the_name_of_the_pod() {
+        let round = changed("Deployment", "learner1", |deployment| {
+            let message = r#"pods "learner1-abc" is forbidden: exceeded quota: pods"#;
+            let conditions = json!([{"type": "ReplicaFailure", "message": message}]);
+            set(deployment, &["status", "conditions"], conditions);
+        });
+        let described = describe_wait(&Wait::NotReady(["learner1".to_owned()].into()), &round);
+        let reason = "Kubernetes creates no pod for learner1: exceeded quota: pods";
+        assert_eq!(described, (State::Waiting, reason.to_owned()));
+    }
+
+    /// Returns a round with the shipped objects, of which `change` has changed one.
+    fn changed(kind: &str, name: &str, change: impl FnOnce(&mut serde_json::Value)) -> Round {
+        let mut objects = base_with_file(&shipped_file());
+        let mut object = objects.get(kind, name).unwrap().clone();
+        change(&mut object);
+        objects.extend([object]);
+        Round::of(objects, "paxos")
+    }
 }

@@ -24,10 +24,11 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use paxosd_core::rollout::{Action, Controller, Lease, LeaseWatch};
 use paxosd_core::types::Instant;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 use tracing::{debug, info, warn};
 
 use self::actions::ActionError;
@@ -37,7 +38,7 @@ use self::nodes::NodeClient;
 use self::report::{Report, State};
 use self::round::Round;
 use crate::json::{annotation, name_of, text_at, version_of};
-use crate::lease::{LEASE, lease_object, parse_lease};
+use crate::lease::{LEASE, LEASE_DURATION, lease_object, parse_lease};
 use crate::{CONFIG_MAP, Clock, REFRESH_ANNOTATION};
 
 /// The name of the controller's pod, under which it holds the Lease.
@@ -52,6 +53,9 @@ const WAITING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest pause between two rounds while there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The pause between two renewals of the Lease, while an action takes long.
+const LEASE_RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 
 /// If an edit makes no progress for this long, its state becomes `waiting`.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -104,6 +108,13 @@ struct Process {
     file_version: String,
     /// When the `ConfigMap` last changed, or an action last succeeded.
     last_progress: Instant,
+}
+
+/// The Lease while the controller holds it.
+struct HeldLease {
+    lease: Lease,
+    /// The earliest time at which another operator may consider it expired.
+    valid_until: tokio::time::Instant,
 }
 
 impl Process {
@@ -161,33 +172,59 @@ impl Process {
         round: &Round,
         lease: &Lease,
     ) -> Result<(), ActionError> {
-        let taken = self.api.write(Kind::LEASE, &lease_object(lease, OWN_POD)).await?;
-        let outcome = match self.read_file_version().await {
-            Ok(version) if version == self.file_version => {
-                actions::perform(&self.api, action, round).await
+        let mut held = self.write_lease(lease).await?;
+        let act = async {
+            if self.read_file_version().await? != self.file_version {
+                return Err(ApiError::changed(CONFIG_MAP).into());
             }
-            Ok(_) => Err(ApiError::changed(CONFIG_MAP).into()),
-            Err(error) => Err(error.into()),
+            actions::perform(&self.api, action, round).await
         };
-        let released = lease_object(&parse_lease(Some(&taken)), "");
-        if let Err(error) = self.api.write(Kind::LEASE, &released).await {
+        // Ending the action cancels its write, so nothing is written without the Lease.
+        let outcome = tokio::select! {
+            biased;
+            error = self.keep_lease(&mut held) => Err(error.into()),
+            outcome = act => outcome,
+        };
+        if let Err(error) = self.api.write(Kind::LEASE, &lease_object(&held.lease, "")).await {
             warn!(%error, "cannot release the Lease; it will expire");
         }
         outcome
+    }
+
+    /// Takes or renews the Lease, unless it has changed since `read` was read.
+    async fn write_lease(&self, read: &Lease) -> Result<HeldLease, ApiError> {
+        let valid_until = tokio::time::Instant::now() + LEASE_DURATION;
+        let written = self.api.write(Kind::LEASE, &lease_object(read, OWN_POD)).await?;
+        Ok(HeldLease { lease: parse_lease(Some(&written)), valid_until })
+    }
+
+    /// Renews the Lease for as long as that works. Returns before the Lease expires.
+    async fn keep_lease(&self, held: &mut HeldLease) -> ApiError {
+        loop {
+            let renewal = async {
+                sleep(LEASE_RENEWAL_PAUSE).await;
+                self.write_lease(&held.lease).await
+            };
+            match timeout_at(held.valid_until - POLL_INTERVAL, renewal).await {
+                Ok(Ok(renewed)) => *held = renewed,
+                Ok(Err(error)) => return error,
+                Err(_) => return ApiError::lease_expired(),
+            }
+        }
     }
 
     /// Annotates the pods, so that their kubelets refresh the file and the report at once.
     async fn refresh_mounts(&self, round: &Round, state: State) {
         let mark = format!("{} {}", self.file_version, state.word());
         let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: mark}}});
-        for pod in round.objects.of_kind("Pod") {
-            let is_node = !text_at(pod, "/metadata/labels/role").is_empty();
-            if is_node
+        let pods = round.objects.of_kind("Pod").filter(|pod| {
+            let deployment = round.objects.pod(text_at(pod, "/metadata/labels/app"));
+            deployment.is_some_and(|it| it.role() == text_at(pod, "/metadata/labels/role"))
                 && annotation(pod, REFRESH_ANNOTATION) != Some(&mark)
-                && let Err(error) = self.api.patch(Kind::POD, name_of(pod), &patch).await
-            {
-                debug!(%error, "the kubelet will refresh this pod's files later");
-            }
+        });
+        let patches = pods.map(|pod| self.api.patch(Kind::POD, name_of(pod), &patch));
+        for error in join_all(patches).await.into_iter().filter_map(Result::err) {
+            debug!(%error, "the kubelet will refresh this pod's files later");
         }
     }
 

@@ -29,6 +29,9 @@ pub(super) struct Report {
     reason: String,
     /// The digest of the file that the report is about.
     pub(super) file: String,
+    /// The `resourceVersion` of the `ConfigMap` that the report is about. Unlike the digest, kubectl
+    /// can compare it.
+    version: String,
     /// When this state and reason began, in RFC 3339.
     since: String,
     /// When the report was written, in seconds since 1970.
@@ -54,7 +57,8 @@ impl Report {
             None => humantime::format_rfc3339_seconds(now).to_string(),
         };
         let heartbeat_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        Self { state, reason: shortened(reason), file, since, heartbeat_s, confirmed }
+        let version = round.file_version().to_owned();
+        Self { state, reason: shortened(reason), file, version, since, heartbeat_s, confirmed }
     }
 
     pub(super) fn parse(config_map: &Value) -> Option<Self> {
@@ -63,6 +67,7 @@ impl Report {
             state: State::ALL.into_iter().find(|state| state.word() == text("/data/state"))?,
             reason: text("/data/reason").to_owned(),
             file: text("/data/file").to_owned(),
+            version: text("/data/version").to_owned(),
             since: text("/data/since").to_owned(),
             heartbeat_s: text("/data/heartbeat").parse().ok()?,
             confirmed: text("/data/confirmed").split_once(' ').and_then(|(version, nanos)| {
@@ -90,7 +95,8 @@ impl Report {
         let same_reason = same_state.filter(|old| old.reason == self.reason);
         let is_fresh =
             |old: &Self| old.heartbeat_s.abs_diff(self.heartbeat_s) < HEARTBEAT_INTERVAL_S;
-        if same_reason.is_some_and(|old| is_fresh(old) && old.confirmed == self.confirmed) {
+        let is_same = |old: &Self| old.confirmed == self.confirmed && old.version == self.version;
+        if same_reason.is_some_and(|old| is_fresh(old) && is_same(old)) {
             return Ok(());
         }
         api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await?;
@@ -114,6 +120,8 @@ impl Report {
                 "state": self.state.word(),
                 "reason": self.reason,
                 "file": self.file,
+                "version": self.version,
+                "result": format!("{} {}", self.version, self.state.word()),
                 "since": self.since,
                 "heartbeat": self.heartbeat_s.to_string(),
             },

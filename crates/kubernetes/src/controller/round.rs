@@ -10,7 +10,8 @@ use super::api::{Api, ApiError, Kind};
 use super::report::{Report, State};
 use super::review::{RESTART_FIRST, review};
 use crate::accepted::{ACCEPTED, Accepted, digest_of, listing_of};
-use crate::json::{annotation, text_at};
+use crate::edit::{Edit, NodeChange};
+use crate::json::{annotation, text_at, version_of};
 use crate::objects::{Objects, Pod, paxosd_container};
 use crate::observer::{AskNodes, NodeState, Placement, Responses};
 use crate::workload::Workload;
@@ -135,9 +136,24 @@ impl Round {
             ledger: self.accepted.ledger.clone(),
             has_copy: self.accepted.config(&self.env).is_some(),
             is_accepted: self.accepted.file.as_deref() == self.objects.file(),
+            changes_settings: self.changes_settings(),
             was_applied: self.report.as_ref().is_some_and(is_applied),
             claimed,
         }
+    }
+
+    /// Returns whether the file differs from the accepted copy in more than which nodes it lists.
+    fn changes_settings(&self) -> bool {
+        let files = self.accepted.config(&self.env).zip(self.config());
+        let edit = files.and_then(|(old, new)| Edit::between(&old, new).ok());
+        edit.is_none_or(|edit| {
+            !edit.settings.is_empty() || !edit.names(NodeChange::Move).is_empty()
+        })
+    }
+
+    /// Returns the `resourceVersion` of the `ConfigMap`, or nothing if it is missing.
+    pub(super) fn file_version(&self) -> &str {
+        self.objects.get("ConfigMap", CONFIG_MAP).map_or("", version_of)
     }
 
     /// Returns whether the node `name` has never had a volume. That is known only if the controller

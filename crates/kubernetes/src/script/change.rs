@@ -47,8 +47,9 @@ pub(super) struct Change<'o> {
     pub(super) edit: Option<Edit>,
     /// Whether the running `ConfigMap` has a mistake, so that the nodes run with an earlier file.
     pub(super) is_broken: bool,
-    /// Whether somebody has edited the `ConfigMap` since the script last wrote it.
-    pub(super) replaces_live_edit: bool,
+    /// The settings and nodes that somebody has edited in the `ConfigMap` since the script last
+    /// wrote it, and that the new file changes again.
+    pub(super) undone: Vec<String>,
     /// The nodes to stop, including those that an interrupted run has left.
     pub(super) removed: Vec<String>,
     /// The nodes that have a volume claim.
@@ -78,7 +79,7 @@ impl<'o> Change<'o> {
             config: None,
             edit: None,
             is_broken: false,
-            replaces_live_edit: false,
+            undone: Vec::new(),
             removed: Vec::new(),
             scheme: "http",
             has_controller: false,
@@ -263,21 +264,28 @@ impl<'o> Change<'o> {
         let new = new.map_err(|errors| self.refuse_file(shell, FAILED, &errors))?;
         let deployed = Objects::parse(&shell.read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION])?);
         let deployed = deployed.unwrap_or_default().file().unwrap_or_default().to_owned();
-        let is_same = |text: &str| text.trim_end() == running_text.trim_end();
-        self.replaces_live_edit = !deployed.is_empty() && !is_same(&deployed) && !is_same(new_text);
-        let edit = match parse_file(running_text, &self.env).map(|old| Edit::between(&old, &new)) {
-            Ok(Ok(edit)) => Ok(edit),
-            Ok(Err(errors)) if !self.has_pods() || self.is_file_accepted(shell).await => {
-                Err(errors)
+        let deployed = parse_file(&deployed, &self.env).ok();
+        let running = parse_file(running_text, &self.env).ok();
+        let (old, edit) = match running.as_ref().map(|old| Edit::between(old, &new)) {
+            Some(Ok(edit)) => (running, Ok(edit)),
+            Some(Err(errors)) if !self.has_pods() || self.is_file_accepted(shell).await => {
+                (running, Err(errors))
             }
-            Ok(Err(_)) | Err(_) => {
+            Some(Err(_)) | None => {
                 self.is_broken = true;
-                let last_good = accepted.config(&self.env);
-                let last_good = last_good.or_else(|| parse_file(&deployed, &self.env).ok());
-                Edit::between(last_good.as_ref().unwrap_or(&new), &new)
+                let last_good = accepted.config(&self.env).or_else(|| deployed.clone());
+                let edit = Edit::between(last_good.as_ref().unwrap_or(&new), &new);
+                (last_good, edit)
             }
         };
-        self.edit = Some(edit.map_err(|errors| self.refuse_file(shell, REFUSED, &errors))?);
+        let edit = edit.map_err(|errors| self.refuse_file(shell, REFUSED, &errors))?;
+        let live =
+            deployed.zip(old).and_then(|(deployed, old)| Edit::between(&deployed, &old).ok());
+        let undone = live.iter().flat_map(|live| edit.subjects_in_common(live));
+        // `foreign_nodes` has its own rule for the nodes that an edit has added.
+        let removed = edit.names(NodeChange::Remove);
+        self.undone = undone.filter(|it| !removed.contains(it)).map(str::to_owned).collect();
+        self.edit = Some(edit);
         self.removed = self.find_removed(&new);
         self.config = Some(new);
         Ok(())

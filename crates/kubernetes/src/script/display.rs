@@ -3,13 +3,11 @@
 use paxosd_core::rollout::PodState;
 
 use super::change::Change;
-use super::refusals::show_live_edit;
 use super::rollout::Rollout;
 use super::shell::{Abort, Shell};
+use crate::SAFE_ACCEPTORS_MIN;
 use crate::edit::NodeChange;
-
-/// With fewer acceptors, the failure of one stops all writes.
-const SAFE_ACCEPTORS_MIN: usize = 3;
+use crate::objects::Pod;
 
 pub(super) fn show_plan(
     shell: &mut Shell<'_>,
@@ -48,7 +46,12 @@ pub(super) fn show_plan(
     if !removed.is_empty() && acceptors < SAFE_ACCEPTORS_MIN {
         shell.warn("few_acceptors", &[])?;
     }
-    show_live_edit(shell, change)
+    let has_lost_volume = |name: &&str| {
+        let has_claim = change.wanted.pod(name).is_some_and(Pod::has_claim);
+        has_claim && !change.claimed.contains(*name) && !added.contains(name)
+    };
+    let emptied: Vec<&str> = change.nodes().map(String::as_str).filter(has_lost_volume).collect();
+    if change.claimed.is_empty() { Ok(()) } else { say_list(shell, "plan_empty", &emptied, " ") }
 }
 
 /// Lists the `running` nodes that restart. Nodes with the same reasons share a line.

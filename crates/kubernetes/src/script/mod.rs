@@ -41,6 +41,8 @@ pub struct Options {
     pub timeout: Duration,
     /// Whether all nodes restart at the same time.
     pub is_at_once: bool,
+    /// Whether the local file may undo edits of the `ConfigMap`.
+    pub overwrites: bool,
     /// Whether to stop after the plan.
     pub is_dry_run: bool,
     /// Whether to install a controller if there is none.

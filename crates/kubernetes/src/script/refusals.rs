@@ -1,6 +1,6 @@
 //! Stops the script at a change that would weaken or stop the cluster. Nothing has changed by then.
 
-use paxosd_core::rollout::Observed;
+use paxosd_core::rollout::{Names, Observed};
 use paxosd_survey::capacity::size;
 
 use super::change::Change;
@@ -51,9 +51,25 @@ pub(super) fn check_protection(change: &Change<'_>) -> Result<(), Abort> {
 
 /// Checks the edit of the file, and the volumes that the nodes would get.
 pub(super) fn check_change(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
+    let mut deleted = change.running.nodes_with_deleted_claims();
+    deleted.retain(|name| !change.options.lost.contains(name));
+    if !deleted.is_empty() {
+        return refuse_deleted_claims(&deleted);
+    }
     check_removed(shell, change)?;
+    if !change.undone.is_empty() && !change.options.overwrites {
+        return refuse(
+            "live_edit",
+            &[&change.undone.join(", "), &fetching_command(shell, change)?],
+        );
+    }
     check_edit(change)?;
     check_volumes(shell, change)
+}
+
+/// Stops the script because the claims of the nodes `names` are being deleted.
+pub(super) fn refuse_deleted_claims(names: &Names) -> Result<(), Abort> {
+    refuse("claims_deleted", &[&join(names.iter().map(|name| format!("{name}-data")), " ")])
 }
 
 /// Checks that each new pod can start, and can work with the old pods.
@@ -154,7 +170,6 @@ fn check_volumes(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort
         let has_claim = change.claimed.contains(name);
         if added.contains(&name.as_str()) && !change.exists(name) {
             if has_claim || is_abandoned(name) {
-                show_live_edit(shell, change)?;
                 return refuse("old_volume", &[name, &shell.read(&["deleting_command", name])?]);
             }
         } else if is_abandoned(name) && !has_claim {
@@ -166,15 +181,6 @@ fn check_volumes(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort
     }
     let deletion = shell.read(&command("deleting_command", &reused))?;
     refuse("old_data_returns", &[&join(&reused, " "), &deletion])
-}
-
-/// Says that `config/cluster.yaml` may be stale, if somebody has edited the `ConfigMap`.
-pub(super) fn show_live_edit(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
-    if change.replaces_live_edit && !change.is_broken {
-        let command = fetching_command(shell, change)?;
-        shell.warn("live_edit", &[&command])?;
-    }
-    Ok(())
 }
 
 /// Returns the command that fetches the file with which the nodes run.

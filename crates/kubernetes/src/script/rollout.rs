@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use paxosd_config::{Config, KnownCluster};
 use paxosd_core::rollout::{
-    Desired, FileState, Identity, Names, Observed, Planner, PodState, SETTLE_TIME, Step,
+    Desired, FileState, Identity, Names, Observed, Planner, PodState, SETTLE_TIME, Step, Wait,
 };
 use tokio::time::sleep;
 
 use super::change::{Change, DEPLOYED_FILE_ANNOTATION, OWN_NODES_ANNOTATION};
 use super::manifests::{apply, write};
+use super::refusals::refuse_deleted_claims;
 use super::shell::{Abort, FAILED, REFUSED, Shell, UNAVAILABLE, command, parse_objects};
 use super::waiting::Waiting;
 use crate::accepted::{Accepted, listing_of};
@@ -145,6 +146,7 @@ impl Rollout {
                 Step::Start(names) => self.start(shell, change, names)?,
                 Step::Restart(name) => self.restart(shell, change, name)?,
                 Step::Stop(name) => self.stop(shell, name)?,
+                Step::Wait(Wait::ClaimDeleted(names)) => return refuse_deleted_claims(names),
                 Step::Wait(wait) => {
                     self.waiting.wait(shell, change, wait, &self.observed).await?;
                 }
@@ -193,7 +195,7 @@ impl Rollout {
     ) -> Result<Objects, Abort> {
         let mut first_failure = None;
         loop {
-            let reply = shell.try_get(&["deployments,configmaps,pods"])?;
+            let reply = shell.try_get(&["deployments,configmaps,persistentvolumeclaims,pods"])?;
             let now = self.clock.now();
             if reply.is_success || now.since(*first_failure.get_or_insert(now)) >= timeout {
                 return parse_objects(&reply.or_abort(UNAVAILABLE, "kubernetes_silent")?);
@@ -215,6 +217,8 @@ impl Rollout {
         if change.running.file().is_none() {
             record_run(shell, change)?;
         }
+        // If this run is interrupted, the next one must not take its file for somebody's edit.
+        record_file(shell, change)?;
         if let Some(config) = change.config.as_ref().filter(|_| change.edit.is_some()) {
             let mark = format!(
                 "{REFRESH_ANNOTATION}={:016x} {}",
@@ -359,8 +363,6 @@ impl Rollout {
             self.store_accepted_copy(shell, change)?;
             let listed = join(config.nodes.iter().map(|node| &node.name), " ");
             shell.run(&["note", OWN_NODES_ANNOTATION, &listed])?;
-            let manifest = change.manifests.config_map.as_ref().map_or("", |it| &it.text);
-            shell.run_on(manifest, &["note_packed", DEPLOYED_FILE_ANNOTATION])?;
         }
         if change.manifests.config_map.is_some() {
             shell.run(&["note", "paxosd-earlier", ""])?;
@@ -412,4 +414,12 @@ fn record_run(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
     let Some(config) = &change.config else { return Ok(()) };
     let names = config.nodes.iter().map(|node| &node.name).chain(&change.removed);
     shell.run(&["note", OWN_NODES_ANNOTATION, &join(names, " ")])
+}
+
+/// Records the file of this run at the `ConfigMap`, so that a later run can find edits of it.
+fn record_file(shell: &mut Shell<'_>, change: &Change<'_>) -> Result<(), Abort> {
+    match change.manifests.config_map.as_ref().filter(|_| change.config.is_some()) {
+        Some(manifest) => shell.run_on(&manifest.text, &["note_packed", DEPLOYED_FILE_ANNOTATION]),
+        None => Ok(()),
+    }
 }

@@ -202,9 +202,11 @@ const fn kind_of(wait: &Wait) -> WaitKind {
         Wait::NoLeader => WaitKind::Leader,
         Wait::NoFile(_) => WaitKind::File,
         Wait::Confirmation => WaitKind::Confirmation,
-        // The last three are only for the controller.
-        Wait::Members | Wait::NoSpareVote(_) | Wait::RestartByHand(_) | Wait::StopByHand(_) => {
-            WaitKind::Members
-        }
+        // The script never waits for any of these but the first.
+        Wait::Members
+        | Wait::NoSpareVote(_)
+        | Wait::RestartByHand(_)
+        | Wait::StopByHand(_)
+        | Wait::ClaimDeleted(_) => WaitKind::Members,
     }
 }

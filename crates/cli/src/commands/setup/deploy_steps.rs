@@ -17,6 +17,7 @@ pub(crate) async fn deploy_steps(args: DeployStepsArgs) -> Result<(), Failure> {
         is_overlay_named: args.overlay_named,
         timeout: Duration::from_secs(args.timeout),
         is_at_once: args.at_once,
+        overwrites: args.overwrite,
         is_dry_run: args.dry_run,
         installs_controller: !args.no_controller,
         lost: args.without,
