@@ -36,6 +36,9 @@ refused() {
     expect "$1"
 }
 
+# drops VALUES COMMAND...: the chart refuses the command because it drops exactly these values.
+drops() { refused "drops values that were given before: $1."$'\n' "${@:2}"; }
+
 # call ADDRESS PATH OPTION...: with a token, and with TLS unless `scheme` is http.
 call() {
     CURL_CA_BUNDLE=paxos-secrets/tls/ca.crt curl --silent --show-error --noproxy '*' --max-time 30 \
@@ -114,19 +117,9 @@ follow_the_default_tag() {
     output=$(helm upgrade versions chart2 --dry-run=server --set image.pullPolicy=Never)
     expect 'image: "paxos-node:v2"'
     helm upgrade versions chart1 --reuse-values --set image.tag=v1 --no-hooks
-    refused 'drops image.tag=v1:' helm upgrade versions chart2 --dry-run=server --set machines=3
+    drops image.tag helm upgrade versions chart2 --dry-run=server --set image.pullPolicy=Never
     uninstall versions
     kubectl delete pvc -l app.kubernetes.io/instance=versions
-}
-
-# The colon of a digest does not separate the repository from the tag.
-refuse_a_forgotten_digest() {
-    local tag
-    tag=latest@sha256:$(printf %064d 0)
-    helm install pinned k8s/chart --set "image.tag=$tag,image.pullPolicy=Never" --no-hooks
-    refused "drops image.tag=$tag:" helm upgrade pinned k8s/chart --dry-run=server --set machines=3
-    uninstall pinned
-    kubectl delete pvc -l app.kubernetes.io/instance=pinned
 }
 
 # A rollback from three machines to one takes the quorum. The advice of `why` brings it back.
@@ -191,12 +184,15 @@ upgrade_the_released_chart() {
     cp "$root/target/released/0ac8c190/paxosd" released/dist/
     docker build --quiet --tag paxos-node:0.5.0 --file Dockerfile released
     "$KUBERNETES/cluster.sh" load paxos-node:0.5.0
-    helm install trial released/k8s/chart --set image.tag=0.5.0 --wait
+    helm install trial released/k8s/chart --set image.tag=0.5.0,config.log.level=info --wait
     token=none
     start_writer "$(address_of trial)"
+    # The first upgrade derives the earlier values from the objects, and later ones read the record.
+    kubectl annotate service trial example.com/added-by=another-tool
+    drops 'config.log.level, image.tag' helm upgrade trial k8s/chart --set spread=preferred
     upgrade trial --wait
-    soon 1 kubectl get statefulset trial -o 'jsonpath={.metadata.generation}'
-    refused 'drops image.tag=0.5.0:' helm upgrade trial k8s/chart --set spread=preferred
+    expect_members trial 3
+    drops 'config.log.level, image.tag' helm upgrade trial k8s/chart --set spread=preferred
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3
@@ -265,17 +261,18 @@ install_with_secrets() {
     done
     token=$(<paxos-secrets/admin.token)
     refused 'lacks paxos-6.crt' upgrade paxos --set machines=7
-    refused 'drops tlsSecret, tokensSecret:' helm upgrade paxos k8s/chart --set machines=5
+    drops 'tlsSecret, tokensSecret' helm upgrade paxos k8s/chart --set machines=5
     start_s3
     shown 'kubectl create secret generic archive-files --from-file archiver'
 }
 
-# Without --reuse-values, an upgrade must name each value that it changes.
+# Without --reuse-values, an upgrade must name each earlier value, or confirm that it drops it.
 refuse_forgotten_values() {
     local forgetful=(helm upgrade paxos k8s/chart --dry-run=server --set 'tlsSecret=paxos-tls,tokensSecret=paxos-tokens')
-    refused 'drops archiver.enabled=true, machines=5:' "${forgetful[@]}"
-    output=$("${forgetful[@]}" --set "$(sed -n 's/.*confirm it with --set //p' <<<"$output")")
-    expect 'config.log.level="info"'
+    drops 'archiver.enabled, archiver.envSecret, archiver.filesSecret, config.limits.sessions_max, config.log.level, machines' \
+        "${forgetful[@]}"
+    "${forgetful[@]}" --set "$(sed -n 's/.*confirm it with --set //p' <<<"$output")" >/dev/null
+    "${forgetful[@]}" --set valuesComplete=true >/dev/null
 }
 
 resize() {
@@ -305,6 +302,21 @@ lose_a_volume() {
     [[ $("${volume[@]}") != "$before" ]] || fail 'paxos-2 still has its volume'
 }
 
+# A deleted claim lasts until its pod ends. No upgrade ends that pod, and the refusal's advice works.
+delete_a_claim_by_mistake() {
+    kubectl delete pvc data-paxos-5 --wait=false
+    refused 'claim data-paxos-5 is being deleted' upgrade paxos --set machines=3
+    refused 'claim data-paxos-5 is being deleted' upgrade paxos --set podAnnotations.restarted=once
+    expect 'kubectl exec -n default paxos-5 -- paxosd backup - > FILE'
+    expect 'kubectl delete pod -n default paxos-5'
+    kubectl exec -n default paxos-5 -- paxosd backup - >saved.backup
+    paxosd backup --check saved.backup
+    kubectl delete pod -n default paxos-5
+    soon Running kubectl get pod paxos-5
+    expect_members paxos 5
+    upgrade paxos --set podAnnotations.restarted=once --dry-run=server
+}
+
 # A rollback shrinks without the Job. A new annotation then replaces each pod, as a new image would.
 roll_back_and_restart() {
     say 'helm rollback'
@@ -326,7 +338,6 @@ check_the_writes() {
 
 start_kubernetes
 correct_mistakes
-refuse_a_forgotten_digest
 follow_the_default_tag
 try_a_plain_cluster
 scheme=http upgrade_the_released_chart
@@ -335,6 +346,7 @@ start_writer "$service"
 refuse_harm
 resize
 lose_a_volume
+delete_a_claim_by_mistake
 roll_back_and_restart
 check_the_writes
 shown 'helm get values paxos -o yaml > paxos-values.yaml'

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lints and renders the Helm chart. Checks its objects against the schemas of Kubernetes, and its
-# configuration with paxosd. tests/kubernetes/helm.sh tests what needs a cluster.
+# configuration with paxosd. Then chart_upgrades.py upgrades it against an imitation of Kubernetes.
+# tests/kubernetes/helm.sh tests what needs a cluster.
 #
 #   tests/manifests/chart.sh     PAXOSD_BIN: the paxosd to test; default the release build
 #                                HELM: another Helm than that of tests/kubernetes/tools.sh
@@ -78,10 +79,10 @@ objects=$("$helm" template parent "$rendered/shop" --kube-version 1.29.0 \
 [[ $objects != *pre-install* ]] || die 'a dependency checks its image before its parent is installed'
 
 # values.yaml shows the true defaults of the values that it leaves unset, and they have no other effect.
-sed -E 's/^( *)# ([a-z]+: [A-Za-z0-9-]+)$/\1\2/' k8s/chart/values.yaml >"$rendered/defaults.yaml"
-! cmp -s k8s/chart/values.yaml "$rendered/defaults.yaml" || die 'values.yaml leaves no value unset'
-# One annotation records whether the user has set the image's tag, so that line must differ.
-[[ $(render | grep -v paxosd-default-tag) == "$(render --values "$rendered/defaults.yaml" | grep -v paxosd-default-tag)" ]] ||
+sed -E 's/^( *)# ([a-z][A-Za-z]*: [^ ]+)$/\1\2/; s/^image: \{\}$/image:/' k8s/chart/values.yaml >"$rendered/defaults.yaml"
+grep -qx 'machines: 3' "$rendered/defaults.yaml" || die 'values.yaml does not show the unset values'
+# One annotation records which values the user has given, so that line must differ.
+[[ $(render | grep -v paxosd-given-values) == "$(render --values "$rendered/defaults.yaml" | grep -v paxosd-given-values)" ]] ||
     die 'values.yaml shows a wrong default'
 
 while read -r setting default _; do
@@ -106,4 +107,14 @@ refuses monitoring.enabled=true,tokensSecret=tokens 'set monitoring.tokenSecret'
 refuses monitoring.alerts=alerts.yaml --set-file
 refuses monitoring.dashboard=dashboard.json --set-file
 release=my.store refuses machines=3 'the release name'
-printf 'the chart is valid, and refuses wrong values\n'
+
+released=
+if git cat-file -e '0ac8c190^{commit}' 2>/dev/null; then
+    git archive 0ac8c190 k8s/chart | tar -x -C "$rendered"
+    released=$rendered/k8s/chart
+else
+    printf 'LEFT OUT: the upgrades from the chart of 0.5.0, because this clone has no history\n' >&2
+fi
+HELM=$helm RELEASED_CHART=$released DEFAULT_VALUES=$rendered/defaults.yaml \
+    "$python" -B tests/manifests/chart_upgrades.py
+printf 'the chart is valid, and refuses wrong values and harmful upgrades\n'

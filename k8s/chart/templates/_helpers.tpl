@@ -5,16 +5,31 @@
 {{ default .Release.Name .Values.fullnameOverride }}
 {{- end }}
 
+{{/* scripts/publish.sh replaces this line in a published chart. */}}
+{{- define "paxosd.defaultImage" -}}
+image: {repository: paxos-node, tag: latest}
+{{- end }}
+
 {{/*
-The defaults of the values that values.yaml leaves unset. dropped.yaml can thus tell a value that the
-user has asked for from a value that the user has forgotten.
+The defaults of the values that values.yaml leaves unset. dropped.yaml can thus tell a default that
+the user has asked for from a value that the user has forgotten.
 */}}
 {{- define "paxosd.defaults" -}}
 machines: 3
-image: {repository: paxos-node, tag: latest}
+{{- $image := (include "paxosd.defaultImage" . | fromYaml).image }}
+image: {repository: {{ quote $image.repository }}, tag: {{ quote $image.tag }}, pullPolicy: IfNotPresent, pullSecrets: []}
+spread: preferred
+tolerations: []
+priorityClassName: ""
+platformAssignsUser: false
+valuesComplete: false
 service: {type: ClusterIP}
-archiver: {enabled: false}
-monitoring: {enabled: false}
+clusterDomain: cluster.local
+networkPolicy: true
+tlsSecret: ""
+tokensSecret: ""
+monitoring: {enabled: false, interval: 15s, tokenSecret: "", alerts: "", dashboard: ""}
+archiver: {enabled: false, envSecret: "", filesSecret: "", options: [], serviceAccountName: ""}
 {{- end }}
 
 {{- define "paxosd.machines" -}}
@@ -35,6 +50,16 @@ monitoring: {enabled: false}
 {{- define "paxosd.restarts" -}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "paxosd.name" .) }}
 {{- if ne (dig "metadata" "annotations" "paxosd-pod" "" $set) (include "paxosd.machineDigest" .) }}yes{{ end }}
+{{- end }}
+
+{{/* Not empty if the hook of replace.yaml replaces all pods at once. */}}
+{{- define "paxosd.replacesAll" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "paxosd.name" .) }}
+{{- $isOurs := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $set) .Release.Name }}
+{{- /* An earlier upgrade may have left the update stuck. */}}
+{{- $isUpdating := lt (dig "status" "updatedReplicas" 0 $set | int) (dig "status" "replicas" 0 $set | int) }}
+{{- $isAnyReady := or (dig "status" "readyReplicas" 0 $set) (include "paxosd.readyMachines" . | fromJsonArray) }}
+{{- if and $isOurs (not $isAnyReady) (or $isUpdating (include "paxosd.restarts" .)) }}yes{{ end }}
 {{- end }}
 
 {{/* Selectors use these labels and cannot change, so the labels have no version. */}}
@@ -105,7 +130,7 @@ imagePullSecrets:
 {{- define "paxosd.container" -}}
 {{- $image := merge dict .Values.image (include "paxosd.defaults" . | fromYaml).image -}}
 image: "{{ $image.repository }}:{{ $image.tag }}"
-imagePullPolicy: {{ .Values.image.pullPolicy }}
+imagePullPolicy: {{ $image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

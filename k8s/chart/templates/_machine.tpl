@@ -11,7 +11,7 @@ spec:
   {{- $machines := dict "matchLabels" (include "paxosd.machineLabels" . | fromYaml) | toJson }}
   affinity:
     podAntiAffinity:
-      {{- if eq .Values.spread "required" }}
+      {{- if eq (toString .Values.spread) "required" }}
       requiredDuringSchedulingIgnoredDuringExecution:
         - topologyKey: kubernetes.io/hostname
           labelSelector: {{ $machines }}

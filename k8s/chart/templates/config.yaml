@@ -3,6 +3,7 @@
 {{- $own := default dict .Values.config }}
 {{- /* Helm reads `off` as false. */}}
 {{- if eq (dig "log" "level" "" $own | toString) "false" }}{{ $_ := set $own.log "level" "off" }}{{ end }}
+{{- $domain := default (include "paxosd.defaults" . | fromYaml).clusterDomain .Values.clusterDomain }}
 {{- $api := dict }}
 {{- $config := dict "data_dir" "/var/lib/paxosd" "cluster" (dict "name" $name) "api" $api }}
 {{- if .Values.tlsSecret }}
@@ -30,11 +31,13 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
+  annotations:
+    paxosd-given-values: {{ include "paxosd.record" . | quote }}
 data:
   cluster.yaml: |
     {{- mergeOverwrite $config $own | toYaml | nindent 4 }}
     machines:
       {{- range until (include "paxosd.machines" . | int) }}
       {{- $pod := printf "%s-%d" $name (add1 .) }}
-      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}, number: {{ add1 . }}}
+      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $domain }}, number: {{ add1 . }}}
       {{- end }}

@@ -1,55 +1,29 @@
 {{- /*
 An upgrade with --set or --values, but without --reuse-values, forgets all earlier values. This file
-refuses it if a value that it does not name would change what runs. It makes no object.
+refuses it if a value that was given before is missing now, unless that value equals the default. It
+makes no object.
 */}}
-{{- $name := include "paxosd.name" . }}
-{{- $namespace := .Release.Namespace }}
-{{- with include "paxosd.running" . | fromYaml }}
-  {{- $running := . }}
-  {{- $dropped := list }}
-  {{- $confirmations := list }}
+{{- if and (include "paxosd.running" .) (not .Values.valuesComplete) }}
+  {{- $configMap := lookup "v1" "ConfigMap" .Release.Namespace (include "paxosd.name" .) }}
+  {{- $before := or (dig "metadata" "annotations" "paxosd-given-values" "" $configMap) (include "paxosd.derivedRecord" .) | fromJson }}
+  {{- $given := include "paxosd.given" .Values | fromJson }}
+  {{- $defaults := merge (include "paxosd.defaults" . | fromYaml) (include "paxosd.presets" . | fromYaml) | include "paxosd.digests" | fromJson }}
 
-  {{- range list (list "tlsSecret" "tls" "ca_file") (list "tokensSecret" "api" "tokens_file") }}
-    {{- $section := index . 1 }}
-    {{- $isNamed := hasKey (dig $section dict (default dict $.Values.config)) (last .) }}
-    {{- if and (dig $section (last .) "" $running) (not (index $.Values (first .))) (not $isNamed) }}
-      {{- $dropped = append $dropped (first .) }}
-      {{- $confirmations = append $confirmations (printf "config.%s.%s=" $section (last .)) }}
+  {{- $dropped := dict }}
+  {{- range $path, $digest := $before }}
+    {{- if and $digest (not (hasKey $given $path)) (ne $digest (get $defaults $path)) }}
+      {{- $_ := set $dropped $path $digest }}
     {{- end }}
   {{- end }}
 
-  {{- /* The values of "paxosd.defaults", as the objects of the release show them now. */}}
-  {{- $now := dict "machines" (len $running.machines) }}
-  {{- $_ := set $now "archiver.enabled" (lookup "apps/v1" "Deployment" $namespace (print $name "-archiver") | dig "metadata" "annotations" "meta.helm.sh/release-name" "" | eq $.Release.Name) }}
-  {{- with lookup "v1" "Service" $namespace $name }}
-    {{- $_ := set $now "service.type" .spec.type }}
-  {{- end }}
-  {{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
-    {{- $image := (first .spec.template.spec.containers).image }}
-    {{- /* A tag may be followed by a digest, which has a colon too. */}}
-    {{- $tag := regexFind ":[^:/@]+(@.*)?$" $image | trimPrefix ":" }}
-    {{- /* A published chart's default tag is its version. Nobody has asked to keep such a tag. */}}
-    {{- if ne (dig "metadata" "annotations" "paxosd-default-tag" "false" .) "true" }}
-      {{- $_ := set $now "image.tag" $tag }}
-    {{- end }}
-    {{- $_ := set $now "image.repository" (trimSuffix (print ":" $tag) $image) }}
-    {{- $_ := set $now "monitoring.enabled" (dig "metadata" "annotations" "paxosd-monitoring" "false" .) }}
-  {{- end }}
-
-  {{- range $path, $value := $now }}
-    {{- $given := $.Values }}
-    {{- $default := include "paxosd.defaults" $ | fromYaml }}
-    {{- range splitList "." $path }}
-      {{- $given = index $given . }}
-      {{- $default = index $default . }}
-    {{- end }}
-    {{- if and (kindIs "invalid" $given) (ne (toString $value) (toString $default)) }}
-      {{- $dropped = append $dropped (printf "%s=%v" $path $value) }}
-      {{- $confirmations = append $confirmations (printf "%s=%v" $path $default) }}
-    {{- end }}
-  {{- end }}
-
-  {{- if $dropped }}
-    {{- fail (printf "this upgrade drops %s: add --reuse-values, or confirm it with --set %s" (join ", " $dropped) (join "," $confirmations)) }}
+  {{- /* The code fits only these values, so it may stay set. The letter keeps it a string. */}}
+  {{- $code := toJson $dropped | sha256sum | trunc 7 | print "x" }}
+  {{- if and $dropped (ne (toString .Values.confirmDrop) $code) }}
+    {{- /* A parent chart has this chart's values under its name. */}}
+    {{- $prefix := regexReplaceAll "^[^/]+/|charts/|templates$" .Template.BasePath "" | replace "/" "." }}
+    {{- fail (printf `this upgrade drops values that were given before: %s.
+To keep them, add --reuse-values, or pass them again; "helm get values" shows them.
+If you always pass all of your values, as with a values file or Flux, set %[2]svaluesComplete=true.
+To drop them, confirm it with --set %[2]sconfirmDrop=%[3]s` (keys $dropped | sortAlpha | join ", ") $prefix $code) }}
   {{- end }}
 {{- end }}

@@ -73,7 +73,19 @@
   {{- end }}
 {{- end }}
 
-{{- with lookup "apps/v1" "StatefulSet" $namespace $name | dig "metadata" "annotations" "paxosd-volume" "" }}
+{{- /* Kubernetes keeps a deleted claim only as long as its pod exists. */}}
+{{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- $endsAll := or (include "paxosd.restarts" .) (include "paxosd.replacesAll" .) }}
+{{- range until (dig "spec" "replicas" 0 $set | int) }}
+  {{- $pod := printf "%s-%d" $name (add1 .) }}
+  {{- if or $endsAll (ge . (len $new.machines)) }}
+    {{- if lookup "v1" "PersistentVolumeClaim" $namespace (print "data-" $pod) | dig "metadata" "deletionTimestamp" "" }}
+      {{- $faults = append $faults (printf "it ends the pod %[1]s, whose claim data-%[1]s is being deleted. The data of that volume is gone when the pod ends. A backup saves it: `kubectl exec -n %[2]s %[1]s -- paxosd backup - > FILE`. If the loss is intended, go on with `kubectl delete pod -n %[2]s %[1]s`, and wait until the new pod is ready" $pod $namespace) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- with $set | dig "metadata" "annotations" "paxosd-volume" "" }}
   {{- if ne . (toJson $.Values.volume) }}
     {{- $faults = append $faults (printf "the values under `volume` cannot change; keep %s" .) }}
   {{- end }}

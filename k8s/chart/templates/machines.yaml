@@ -9,8 +9,6 @@ metadata:
   annotations:
     paxosd-pod: {{ include "paxosd.machineDigest" . | quote }}
     paxosd-volume: {{ toJson .Values.volume | quote }}
-    paxosd-monitoring: {{ default false .Values.monitoring.enabled | quote }}
-    paxosd-default-tag: {{ kindIs "invalid" .Values.image.tag | quote }}
     paxosd-formed-with: {{ include "paxosd.formedWith" . | quote }}
 spec:
   replicas: {{ include "paxosd.machines" . }}

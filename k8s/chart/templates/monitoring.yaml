@@ -15,7 +15,7 @@ spec:
     {{- range list "" "/proposer" "/acceptor" "/learner" }}
     - port: client
       path: {{ . }}/metrics
-      interval: {{ $.Values.monitoring.interval }}
+      interval: {{ default (include "paxosd.defaults" $ | fromYaml).monitoring.interval $.Values.monitoring.interval }}
       relabelings:
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance, replacement: "${1}{{ . }}"}
         - {targetLabel: cluster, replacement: {{ quote $name }}}

@@ -32,7 +32,7 @@ spec:
     - {name: client, port: 6001}
     - {name: peer, port: 7001}
 {{- end }}
-{{- if .Values.networkPolicy }}
+{{- if ne (toString .Values.networkPolicy) "false" }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

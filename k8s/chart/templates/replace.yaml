@@ -6,12 +6,7 @@ that pod waits for the other machines. So this hook has the name of the Stateful
 delete the StatefulSet and its pods. The upgrade then creates it again. The volumes stay.
 */}}
 {{- $name := include "paxosd.name" . }}
-{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $isOurs := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $set) .Release.Name }}
-{{- /* An earlier upgrade may have left the update stuck. */}}
-{{- $isUpdating := lt (dig "status" "updatedReplicas" 0 $set | int) (dig "status" "replicas" 0 $set | int) }}
-{{- $isAnyReady := or (dig "status" "readyReplicas" 0 $set) (include "paxosd.readyMachines" . | fromJsonArray) }}
-{{- if and $isOurs (not $isAnyReady) (or $isUpdating (include "paxosd.restarts" .)) -}}
+{{- if include "paxosd.replacesAll" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
