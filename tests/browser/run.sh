@@ -28,7 +28,8 @@ fi
 
 cd -- "$here"
 if [[ ${1:-} == lint ]]; then
-    others=("$root"/scripts/*.py "$root"/tests/{patroni,python,support}/*.py)
+    others=("$root"/scripts/*.py "$root"/tests/{patroni,python,support}/*.py
+        "$root"/tests/manifests/{chart_upgrades,fake_kubernetes}.py)
     "$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
     "$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
     exec "$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"

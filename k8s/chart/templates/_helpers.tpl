@@ -151,7 +151,7 @@ The volume for /etc/paxosd, with the configuration and the credentials of the ma
       {{- range list .Values.tlsSecret .Values.tokensSecret | compact | uniq }}
       - secret: {name: {{ quote . }}}
       {{- end }}
-      {{- if not .Values.tokensSecret }}
+      {{- if include "paxosd.generatesKey" . }}
       - secret:
           name: {{ include "paxosd.name" . }}-node-key
           items: [{key: token, path: generated.key}]
@@ -159,7 +159,12 @@ The volume for /etc/paxosd, with the configuration and the credentials of the ma
       {{- end }}
 {{- end }}
 
+{{/* Not empty if the machines have no credentials but the key of node-key.yaml. */}}
+{{- define "paxosd.generatesKey" -}}
+{{ if not (or .Values.tlsSecret .Values.tokensSecret) }}yes{{ end }}
+{{- end }}
+
 {{/* The variable that names the key of node-key.yaml, as an item of `env`. */}}
 {{- define "paxosd.nodeKeyVariable" -}}
-{name: PAXOSD_DEFAULT_NODE_KEY_FILE, value: {{ ternary "/etc/paxosd/generated.key" "" (empty .Values.tokensSecret) | quote }}}
+{name: PAXOSD_DEFAULT_NODE_KEY_FILE, value: "{{ if include "paxosd.generatesKey" . }}/etc/paxosd/generated.key{{ end }}"}
 {{- end }}

@@ -1,12 +1,12 @@
 {{- $name := include "paxosd.name" . -}}
 {{- /*
-The node key of a release without tokens, with which the machines and the Job of shrink.yaml
+The node key of a release without TLS or tokens, with which the machines and the Job of shrink.yaml
 authenticate.
 
 A template would draw a new key each time that Argo CD renders it. Kubernetes writes a token into
 such a Secret only once. The account has no permissions, and no pod runs as it.
 */}}
-{{- if not .Values.tokensSecret -}}
+{{- if include "paxosd.generatesKey" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

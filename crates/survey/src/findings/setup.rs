@@ -57,7 +57,7 @@ impl ClusterView<'_> {
     }
 
     fn config_refused_finding(&self) -> Option<Finding> {
-        let is_refused = |(node, report): &(_, &NodeReport)| {
+        let is_refused = |(node, report): &(&QueriedNode, &NodeReport)| {
             report.measured.config_refused && !self.is_removed_by_controller(node)
         };
         let nodes: Vec<&QueriedNode> =
