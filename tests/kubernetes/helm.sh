@@ -153,7 +153,7 @@ try_a_plain_cluster() {
     shown 'helm install trial k8s/chart --wait'
     expect_members trial 3
     kubectl exec trial-1 -- paxosd keys put colour blue
-    expect_closed "$(address_of trial):6001/proposer"
+    expect_closed "$(address_of trial-1):7001/proposer"
     key=$(node_key trial-node-key)
     # The new pods find no host.
     kubectl cordon machine{1,2,3}
@@ -196,7 +196,7 @@ upgrade_the_released_chart() {
     upgrade trial --wait --set image.tag=latest,platformAssignsUser=true \
         --set podSecurityContext.runAsUser=1000650000,podSecurityContext.fsGroup=1000650000
     expect_members trial 3
-    expect_closed "$(address_of trial):6001/proposer"
+    expect_closed "$(address_of trial-1):7001/proposer"
     kubectl delete pvc/data-trial-2 pod/trial-2
     expect_members trial 3
     refused 'tokens need three upgrades' upgrade trial --set tokensSecret=trial-tokens,config.api.tokens_file=

@@ -259,7 +259,8 @@ async fn await_removals_and_authorize(
         timeout(wait_max, confirmed).await.ok();
         // A node that is cut off may serve a read from an old state. A write could wait there, and
         // be applied when the leader returns.
-        if !shared.access.are_removals_confirmed() && !(only_reads && shared.is_cut_off()) {
+        let may_be_stale = only_reads && shared.is_cut_off();
+        if !shared.access.are_removals_confirmed() && !may_be_stale {
             let error = CallError::LookupFailed(Some(REMOVALS_UNCONFIRMED_MESSAGE.to_owned()));
             return Err(users_refresh_error(shared, error, route.endpoint, request).into());
         }

@@ -62,7 +62,8 @@ fn a_caller_without_credentials_can_do_only_what_the_manual_lists() {
 
 /// Returns what a caller without credentials can do at `url`, in the words of the manual.
 fn abilities(url: &str) -> String {
-    let forged = ["paxos-node: 1", "paxos-incarnation: 7"];
+    let origin = format!("origin: {url}");
+    let forged = ["paxos-node: 1", "paxos-incarnation: 7", &origin];
     let call = |path: &str, body: &str| curl(&format!("{url}{path}"), body, &forged);
     let succeeds = |path: &str, body: &str| call(path, body).0 == 200;
     let is_admitted = |path: &str, body: &str| {

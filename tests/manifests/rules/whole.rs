@@ -27,6 +27,7 @@ impl Rules<'_> {
     fn wanted(&self) -> BTreeSet<String> {
         let mut wanted: BTreeSet<String> =
             ["Namespace paxos", "ConfigMap paxos-config"].map(str::to_owned).into();
+        wanted.extend(["ServiceAccount", "Secret"].map(|kind| format!("{kind} paxos-node-key")));
         for node in &self.config.nodes {
             wanted.extend(["Deployment", "Service"].map(|kind| format!("{kind} {}", node.name)));
             if has_disk(node.role) {

@@ -287,7 +287,7 @@ impl AdminService {
                 Brief {
                     is_leader: status.is_leader,
                     in_election: status.in_election,
-                    format_version: status.knows_format.then_some(status.format.get()),
+                    format_version: status.known_format.map(FormatVersion::get),
                     current_leader: status.leader.map(|ballot| node_number(ballot.proposer.node())),
                     first_unchosen_slot: Some(status.first_unchosen.get()),
                     listed: (!config.is_accepted_copy())

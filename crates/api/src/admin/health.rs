@@ -120,7 +120,7 @@ impl AdminService {
     async fn cluster_format_version(&self) -> Option<u32> {
         let format = match self.shared.me.role {
             Role::Proposer => {
-                self.roles.proposer_status().await.filter(|it| it.knows_format)?.format
+                self.roles.proposer_status().await?.known_format?
             }
             Role::Acceptor => self.roles.acceptor.as_ref()?.status().format,
             Role::Learner => self.roles.learner_status().await?.format,

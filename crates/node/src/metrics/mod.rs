@@ -644,25 +644,7 @@ impl Gauges {
             "The setting cluster.format_max",
             self.format_version_allowed.clone(),
         );
-        registry.register(
-            CERTIFICATE_EXPIRY_METRIC,
-            "Earliest expiry in the certificate chain, in seconds since 1970; 0 without TLS",
-            self.certificate_ends.clone(),
-        );
-        registry.register(
-            "certificate_renewal_timestamp_seconds",
-            "When a certificate is due for renewal, in seconds since 1970; 0 without TLS",
-            self.certificate_due.clone(),
-        );
-        registry.register(
-            "credentials_refused",
-            "Whether the node has rejected its token, key or certificate files",
-            self.credentials_refused.clone(),
-        );
-        let help = "Removed tokens that the node's token file still has";
-        registry.register("removed_tokens", help, self.removed_tokens.clone());
-        let help = "Nodes that keep calling, and are refused because no configuration lists them";
-        registry.register("unlisted_nodes_refused", help, self.unlisted_nodes_refused.clone());
+        self.register_credentials(registry);
         registry.register(
             "cut_off",
             "Whether this node reaches no working leader",
@@ -710,6 +692,28 @@ impl Gauges {
         registry.register("gossip_members_alive", "Other nodes that are up", alive);
         let nodes = self.nodes_alive.clone();
         registry.register("gossip_node_alive", "Whether a configured node is up", nodes);
+    }
+
+    fn register_credentials(&self, registry: &mut Registry) {
+        registry.register(
+            CERTIFICATE_EXPIRY_METRIC,
+            "Earliest expiry in the certificate chain, in seconds since 1970; 0 without TLS",
+            self.certificate_ends.clone(),
+        );
+        registry.register(
+            "certificate_renewal_timestamp_seconds",
+            "When a certificate is due for renewal, in seconds since 1970; 0 without TLS",
+            self.certificate_due.clone(),
+        );
+        registry.register(
+            "credentials_refused",
+            "Whether the node has rejected its token, key or certificate files",
+            self.credentials_refused.clone(),
+        );
+        let help = "Removed tokens that the node's token file still has";
+        registry.register("removed_tokens", help, self.removed_tokens.clone());
+        let help = "Nodes that keep calling, and are refused because no configuration lists them";
+        registry.register("unlisted_nodes_refused", help, self.unlisted_nodes_refused.clone());
     }
 }
 

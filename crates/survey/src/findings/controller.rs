@@ -1,6 +1,8 @@
 //! Findings from the report of the Kubernetes controller: an edit of the `ConfigMap` that is not
 //! applied yet, and a controller that has stopped.
 
+use paxosd_core::types::Role;
+
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::QueriedNode;
 use crate::cluster::{Finding, Severity};
@@ -53,7 +55,11 @@ impl ClusterView<'_> {
             }
             Some(_) | None => "This may belong to the edit; see what the controller says.",
         };
-        let is_member = |name: &String| self.node_named(name).is_some_and(|it| it.target.votes);
+        let is_member = |name: &String| {
+            self.node_named(name).is_some_and(|node| {
+                node.target.votes && matches!(node.target.role, Role::Acceptor | Role::Learner)
+            })
+        };
         let follows_from_edit = |finding: &&mut Finding| {
             let is = |kind: Kind| finding.kind == kind.word();
             is(Kind::EditWaits)

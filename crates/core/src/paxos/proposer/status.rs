@@ -39,8 +39,8 @@ pub struct ProposerStatus {
     pub current: Option<Current>,
     /// The cluster's active format version, as far as learners have reported it.
     pub format: FormatVersion,
-    /// Whether a learner has reported `format`. Until then, it is the first version.
-    pub knows_format: bool,
+    /// Like `format`, but `None` until a learner has reported it.
+    pub known_format: Option<FormatVersion>,
     /// Number of voting acceptors.
     pub acceptors: usize,
     /// The acceptors of the epoch that are disconnected, have not replied for a while, or cannot
@@ -87,7 +87,7 @@ impl Proposer {
             current: leading
                 .and_then(|leading| leading.pipeline().newest_in_flight(leading.ballot())),
             format: shared.log.format().unwrap_or_default(),
-            knows_format: shared.log.format().is_some(),
+            known_format: shared.log.format(),
             acceptors: self.formed().map_or(shared.config.acceptors.len(), |it| it.acceptors.len()),
             missing: shared.missing_acceptors(now, &acceptors),
             later_users_at: if let Phase::Forming(formation) = phase {
