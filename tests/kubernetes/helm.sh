@@ -126,6 +126,8 @@ follow_the_default_tag() {
 roll_back_too_far() {
     upgrade trial --set machines=3 --wait
     expect_members trial 3
+    # A kubelet refreshes the file while a pod becomes ready, and the cluster would then shrink properly.
+    sleep 10
     helm rollback trial
     kubectl wait --for=delete pod/trial-{2,3} --timeout=120s
     soon 'helm rollback' bash -c '! kubectl exec trial-1 -- paxosd why'

@@ -90,6 +90,9 @@ pub(super) async fn admit(
             return Err(Box::pin(report_denial(shared, route, request, problem.into())).await);
         }
     }
+    if needs == ADMINISTER && admission.caller == Caller::Anybody {
+        admission.caller = Box::pin(proofs::identify_administrator(shared, request)).await;
+    }
     if shared.access.may_be_removed(&admission) {
         admission =
             Box::pin(await_removals_and_authorize(shared, guard_receiver, route, request)).await?;

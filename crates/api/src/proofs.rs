@@ -7,7 +7,7 @@ use hyper::{Request, StatusCode};
 use paxosd_core::types::NodeId;
 use paxosd_http::access::Admission;
 use paxosd_http::body::{json, parse_object};
-use paxosd_http::{Problem, Query};
+use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::{Shared, proofs};
 
 use super::request::read_node_call_body;
@@ -24,6 +24,17 @@ pub(super) async fn check(
         proofs::check(shared, request.headers()).await?;
     }
     Ok(())
+}
+
+/// Identifies an administrative caller without other credentials. It is a node if it has the proof
+/// of a node or of a command on a node's machine. A separate port for callers knows no nodes.
+pub(super) async fn identify_administrator(
+    shared: &Arc<Shared>,
+    request: &mut Request<Incoming>,
+) -> Caller {
+    let is_proven =
+        !shared.config().callers.separate && proofs::check(shared, request.headers()).await.is_ok();
+    if is_proven { Caller::Node } else { Caller::Anybody }
 }
 
 /// Returns whether the caller needs no address proof, or has one that is already verified.

@@ -1,6 +1,7 @@
 //! Without a key or certificates, only processes at listed addresses take part in the cluster.
 
 use std::fs;
+use std::path::Path;
 
 use hyper::Method;
 use paxosd::types::NodeId;
@@ -10,6 +11,7 @@ use testkit::secured::{NODE_KEY, ask_for_tokens, share_node_key, without_tls};
 
 use crate::Cluster;
 use crate::disks::run;
+use crate::machines::site::{Site, text};
 use crate::support::{raw, released};
 
 /// Returns whether acceptor1 accepts a link in the name of the proposer `id`.
@@ -98,7 +100,7 @@ fn a_node_takes_part_only_while_some_file_lists_it() {
     cluster.wait_logged("client11", "no configuration lists");
     let known = cluster.node_caller("proposer1").get("/gossip/nodes").unwrap();
     assert_eq!(known.json["total"], 10);
-    let is_reported = || run(&cluster, "why").1.contains("refuse calls from the node id 11");
+    let is_reported = || run(&cluster, "why").1.contains("refuse calls from the id 11");
     cluster.poll("`why` names it", || is_reported().then_some(()));
     cluster.poll("a metric counts it", || {
         let metrics = cluster.monitor("proposer1").text("/metrics").ok()?;
@@ -249,10 +251,34 @@ fn without_a_key_only_a_command_that_reads_a_data_directory_changes_the_members(
         (cluster.config.data_dir.join("member.proof"), cluster.data_dir().join("x"));
     fs::rename(&proof, &hidden).unwrap();
     let (_, refusal) = run(&cluster, "members remove acceptor3");
-    assert!(refusal.contains("on a node's machine"), "{refusal}");
+    assert!(refusal.contains("of a running node"), "{refusal}");
     fs::rename(&hidden, &proof).unwrap();
     let (_, members) = run(&cluster, "members remove acceptor3");
     assert!(members.contains("that vote: acceptor1, acceptor2\n"), "{members}");
+}
+
+#[test]
+fn each_new_machine_has_a_proof_for_commands_until_it_is_removed() {
+    let mut site = Site::new();
+    let ports = format!("port: {}, peer_port: {}", site.port, site.peer_port);
+    let line = |it: u8| format!("- {{name: m{it}, host: 127.0.0.1{it}, number: {it}, {ports}}}\n");
+    let file = format!("data_dir: data\nmachines:\n{}", [1, 2, 3].map(line).concat());
+    for name in ["m1", "m2", "m3"] {
+        fs::create_dir(site.path(name)).unwrap();
+        fs::write(site.path(name).join("cluster.yaml"), &file).unwrap();
+        site.launch(Path::new(env!("CARGO_BIN_EXE_paxosd")), name, &site.path(name));
+    }
+    let succeeds =
+        |name: &str, line: &str| site.run_after(&format!("cd {name}"), line).status.success();
+    for name in ["m1", "m2", "m3"] {
+        site.wait("a command moves the leader", || succeeds(name, "members lead m1"));
+    }
+    site.wait("all have the newest format", || {
+        text(&site.run_after("cd m1", "get proposer1 /health")).contains(r#""format_version":12"#)
+    });
+    assert!(succeeds("m1", "members remove m3"));
+    site.wait("its directory grants nothing", || !succeeds("m3", "members lead m1"));
+    assert!(succeeds("m2", "members lead m1"));
 }
 
 #[test]

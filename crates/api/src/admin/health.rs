@@ -119,9 +119,7 @@ impl AdminService {
     /// Returns the data format version that the cluster currently uses, or `None` if it is unknown.
     async fn cluster_format_version(&self) -> Option<u32> {
         let format = match self.shared.me.role {
-            Role::Proposer => {
-                self.roles.proposer_status().await?.known_format?
-            }
+            Role::Proposer => self.roles.proposer_status().await?.known_format?,
             Role::Acceptor => self.roles.acceptor.as_ref()?.status().format,
             Role::Learner => self.roles.learner_status().await?.format,
             Role::Client => return self.query_learners_format_version().await,

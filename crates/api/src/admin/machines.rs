@@ -50,7 +50,7 @@ impl MembersService {
             parse_object(&read_json_body(&self.shared.config(), &mut request).await?)?;
         Origin::name_object(Some(body.call.to_string()));
         if body.call != MemberCall::Read {
-            self.check_admin_call_allowed(&mut request).await?;
+            self.check_admin_call_allowed(&request)?;
         }
         if let MemberCall::Start(_, name) = &body.call {
             check_machine_name(name.as_deref())?;

@@ -15,12 +15,12 @@ use paxosd_core::paxos::proposer::{
 use paxosd_core::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
 use paxosd_http::body::{check_json, json as json_response, parse_request};
 use paxosd_http::{Caller, Problem, Query};
+use paxosd_node::Shared;
 use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip::{Call, GossipHandle};
 use paxosd_node::machines::report;
 use paxosd_node::proposer::{ProposerHandle, file};
-use paxosd_node::{Shared, proofs};
 use paxosd_survey::{MembersResponse, RunningChange, id_in};
 use serde::Deserialize;
 use serde_json::json;
@@ -87,7 +87,7 @@ impl MembersService {
 
     /// Handles `POST /members`: changes the members, and responds when the change has finished.
     pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_admin_call_allowed(&mut request).await?;
+        self.check_admin_call_allowed(&request)?;
         let timeout = change_timeout(&request)?;
         let body = read_json_body(&self.shared.config(), &mut request).await?;
         let wanted: MembersBody = parse_request(&body)?;
@@ -124,8 +124,8 @@ impl MembersService {
     /// Handles `POST /members/apply`: makes the cluster adopt the members in this leader's
     /// configuration file, although the edit would otherwise wait for other proposers or for this
     /// confirmation. Responds when the change has finished.
-    pub(crate) async fn apply_config_file(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_admin_call_allowed(&mut request).await?;
+    pub(crate) async fn apply_config_file(&self, request: Request<Incoming>) -> HttpResult {
+        self.check_admin_call_allowed(&request)?;
         check_json(request.headers())?;
         let timeout = change_timeout(&request)?;
         let (epoch, status) = self.epoch_and_status().await?;
@@ -148,7 +148,7 @@ impl MembersService {
     /// Handles `POST /members/leader`: hands the leadership to another proposer, and responds when
     /// that proposer leads.
     pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
-        self.check_admin_call_allowed(&mut request).await?;
+        self.check_admin_call_allowed(&request)?;
         let timeout = change_timeout(&request)?;
         let body = parse_request(&read_json_body(&self.shared.config(), &mut request).await?)?;
         let wanted = match body {
@@ -216,11 +216,11 @@ impl MembersService {
         })
     }
 
-    /// Rejects an anonymous caller unless it has an address proof, or `api.admin_calls` is set.
-    /// Without tokens, anyone who reaches the port could otherwise take the cluster apart.
-    pub(super) async fn check_admin_call_allowed(
+    /// Rejects an anonymous caller unless `api.admin_calls` is set. Without tokens, anyone who
+    /// reaches the port could otherwise take the cluster apart.
+    pub(super) fn check_admin_call_allowed(
         &self,
-        request: &mut Request<Incoming>,
+        request: &Request<Incoming>,
     ) -> Result<(), Problem> {
         let is_authenticated =
             request.extensions().get().is_some_and(|caller: &Caller| *caller != Caller::Anybody);
@@ -229,16 +229,11 @@ impl MembersService {
         if is_authenticated || config.api.admin_calls && !config.is_from_flags() {
             return Ok(());
         }
-        match proofs::check(&self.shared, request.headers()).await {
-            Err(problem) if problem.status().is_client_error() => {
-                Err(Problem::forbidden("Changes of the cluster are switched off over HTTP").hint(
-                    "run `paxosd members` on a node's machine or in its container, as a user who \
-                     can read its files; or send an administrator's token or the node key; \
-                     api.admin_calls: true lets anybody do this",
-                ))
-            }
-            result => result,
-        }
+        Err(Problem::forbidden("Changes of the cluster are switched off over HTTP").hint(
+            "run `paxosd members` on the machine or in the container of a running node, as a user \
+             who can read its files; or send an administrator's token or the node key; \
+             api.admin_calls: true lets anybody do this",
+        ))
     }
 
     /// Returns the proposer's epoch and status. Fails with 503 before the cluster has formed.

@@ -144,7 +144,12 @@ impl Actions<'_> {
             set(&mut claim, &["metadata", "annotations", FIRST_CLAIM_ANNOTATION], "true");
             new.push((Kind::CLAIM, claim));
         }
-        for secret in Pod::of(&deployment).required_secrets() {
+        let pods = || siblings.iter().filter_map(|name| objects.pod(name));
+        let is_shared =
+            |secret: &&str| pods().flat_map(Pod::required_secrets).any(|it| it == *secret);
+        let own: Vec<&str> =
+            Pod::of(&deployment).required_secrets().filter(|it| !is_shared(it)).collect();
+        for secret in own {
             if self.api.get(Kind::SECRET, secret).await?.is_none() {
                 return Err(missing_secret(node, secret, &self.round.namespace));
             }

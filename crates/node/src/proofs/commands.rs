@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use paxosd_config::Config;
+use paxosd_config::{Config, NodeConfig};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 use paxosd_http::access::{Evidence, NodeClaim, Proof};
@@ -70,21 +70,30 @@ pub(crate) fn load_command_proof(shared: &Shared) {
         claim.node == shared.me.id
             || config.node(claim.node).is_some_and(|node| node.host == shared.me.host)
     };
-    shared.neighbours.verifier.commands.own.get_or_init(|| {
-        let stored = NodeClaim::parse(&fs::read_to_string(&file).unwrap_or_default());
-        if let Some(Evidence::Proof(proof)) = stored.filter(is_on_this_host).map(|it| it.evidence) {
-            return proof;
-        }
-        let proof = random_proof();
-        let text = format!("{}\n", proof.header_text(shared.me.id));
-        // A full disk must not keep the node from starting, and the other roles may have no disk.
-        if let Err(error) = replace_private(&file, text.as_bytes())
-            && matches!(shared.me.role, Role::Acceptor | Role::Learner)
-        {
-            warn!(%error, "cannot store {}, which commands need", file.display());
-        }
-        proof
-    });
+    let stored = NodeClaim::parse(&fs::read_to_string(&file).unwrap_or_default());
+    let own = &shared.neighbours.verifier.commands.own;
+    if let Some(Evidence::Proof(proof)) = stored.filter(is_on_this_host).map(|it| it.evidence)
+        && *own.get_or_init(|| proof) == proof
+    {
+        return;
+    }
+    let has_disk = |node: &NodeConfig| matches!(node.role, Role::Acceptor | Role::Learner);
+    // Leave the directory to the nodes that keep data there, if this host has any.
+    if !config.nodes.iter().any(|node| has_disk(node) && node.host == shared.me.host) {
+        fs::create_dir_all(&config.data_dir).ok();
+    }
+    let text = format!(
+        "{}
+",
+        own.get_or_init(random_proof).header_text(shared.me.id)
+    );
+    // A full disk must not keep the node from starting.
+    if let Err(error) = replace_private(&file, text.as_bytes())
+        && has_disk(&shared.me)
+        && !file.exists()
+    {
+        warn!(%error, "cannot store {}, which commands need", file.display());
+    }
 }
 
 /// Returns whether `claim` has the proof for commands that a listed address has last reported.

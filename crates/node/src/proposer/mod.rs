@@ -266,6 +266,7 @@ impl Task {
                 super::send_reply(reply, self.proposer.status(now));
             }
             Input::Call(Call::Members(reply)) => {
+                self.shared.metrics.handovers().set_pinned(self.proposer.is_pinned_leader());
                 let epoch = self.proposer.formed().cloned();
                 super::send_reply(reply, (epoch, self.proposer.status(now)));
             }

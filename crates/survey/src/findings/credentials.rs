@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use paxosd_http::tls::{Expiry, Position, Renewal};
 use serde::Deserialize;
 
-use super::words::{join_names, singular_or_plural};
+use super::words::{join_names, join_with_conjunction, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS_CHECK_NAME, QueriedNode};
 use crate::cluster::Finding;
@@ -74,11 +74,12 @@ impl ClusterView<'_> {
         let (nodes, ids) = self.reported(|it| &it.unlisted_callers);
         let ids: Vec<String> = BTreeSet::from_iter(ids).iter().map(ToString::to_string).collect();
         let text = format!(
-            "The nodes refuse calls from the node id {}, because no configuration lists it.",
-            ids.join(" and ")
+            "The nodes refuse calls from the {} {}, which no configuration lists.",
+            if ids.len() == 1 { "id" } else { "ids" },
+            join_with_conjunction(&ids, "and")
         );
-        let advice = "If that node belongs to the cluster, add it to the file of the other nodes. \
-                      Otherwise stop it.";
+        let advice = "If such a node belongs to the cluster, add it to the file of the other nodes. \
+                      Otherwise stop it; its own log says that it is refused.";
         (!nodes.is_empty()).then(|| finding(Kind::NodeRefused, &nodes, text, advice))
     }
 
@@ -96,10 +97,10 @@ impl ClusterView<'_> {
                 "the key in api.node_key_file and the CA in tls.ca_file",
             ),
         };
-        let hosts: BTreeSet<&str> = exposed.iter().map(|it| it.host.as_str()).collect();
+        let hosts: BTreeSet<String> = exposed.iter().map(|it| it.host.clone()).collect();
         let text = format!(
             "The nodes on {} were removed, but their disks may still have {kept}.",
-            Vec::from_iter(hosts).join(" and ")
+            join_with_conjunction(&Vec::from_iter(hosts), "and")
         );
         let advice = format!(
             "Unless those disks are erased, replace {replaced}. docs/operate/security.md has the \

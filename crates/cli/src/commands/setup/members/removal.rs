@@ -50,14 +50,13 @@ impl RemovalFailure {
 
 /// Returns the machines `names`, if a call can remove them all.
 ///
-/// A cluster without a table of machines accepts the certificate of every machine that the files
-/// list. So if the nodes have certificates, a removal makes the first table, which revokes them.
+/// A cluster without a table of machines accepts the certificate and the address of every machine
+/// that the files list. So a removal makes the first table, which revokes them.
 pub(super) fn find_leaving_machines<'a>(
     names: &'a [String],
     current: &MembersResponse,
 ) -> Option<Vec<Leaving<'a>>> {
-    let first_table = current.first_table.as_ref().filter(|_| current.has_node_certificates);
-    let table = current.machines.as_ref().or(first_table)?;
+    let table = current.machines.as_ref().or(current.first_table.as_ref())?;
     let find = |name: &'a String| {
         let by_etcd_name = |machine: &&TableMachine| machine.member_name.as_ref() == Some(name);
         let by_name = table.iter().find(|machine| machine.name == *name);
