@@ -14,7 +14,7 @@ use crate::accepted::{Accepted, parse_file};
 use crate::edit::{Edit, NodeChange};
 use crate::effects::{Effect, PodEffect, effects_between};
 use crate::json::{annotation, text_at};
-use crate::objects::Objects;
+use crate::objects::{Objects, Pod};
 use crate::observer::{Placement, Responses};
 use crate::workload::Workload;
 use crate::{CONFIG_MAP, IMAGE_ANNOTATION};
@@ -124,6 +124,17 @@ impl<'o> Change<'o> {
     /// Returns the nodes that the file changes in this way.
     pub(super) fn edited(&self, change: NodeChange) -> Vec<&str> {
         self.edit.as_ref().map_or_default(|edit| edit.names(change))
+    }
+
+    /// Returns the nodes of an existing cluster whose volume claims are gone.
+    pub(super) fn nodes_without_claim(&self) -> Vec<&str> {
+        let added = self.edited(NodeChange::Add);
+        let is_gone = |name: &&str| {
+            let needs_claim = self.wanted.pod(name).is_some_and(Pod::has_claim);
+            needs_claim && !self.claimed.contains(*name) && !added.contains(name)
+        };
+        let nodes = self.nodes().filter(|_| !self.claimed.is_empty());
+        nodes.map(String::as_str).filter(is_gone).collect()
     }
 
     /// Returns whether the run adds or removes a node.

@@ -7,7 +7,6 @@ use super::rollout::Rollout;
 use super::shell::{Abort, Shell};
 use crate::SAFE_ACCEPTORS_MIN;
 use crate::edit::NodeChange;
-use crate::objects::Pod;
 
 pub(super) fn show_plan(
     shell: &mut Shell<'_>,
@@ -46,12 +45,7 @@ pub(super) fn show_plan(
     if !removed.is_empty() && acceptors < SAFE_ACCEPTORS_MIN {
         shell.warn("few_acceptors", &[])?;
     }
-    let has_lost_volume = |name: &&str| {
-        let has_claim = change.wanted.pod(name).is_some_and(Pod::has_claim);
-        has_claim && !change.claimed.contains(*name) && !added.contains(name)
-    };
-    let emptied: Vec<&str> = change.nodes().map(String::as_str).filter(has_lost_volume).collect();
-    if change.claimed.is_empty() { Ok(()) } else { say_list(shell, "plan_empty", &emptied, " ") }
+    say_list(shell, "plan_empty", &change.nodes_without_claim(), " ")
 }
 
 /// Lists the `running` nodes that restart. Nodes with the same reasons share a line.

@@ -54,7 +54,11 @@ pub(super) fn check_change(shell: &mut Shell<'_>, change: &Change<'_>) -> Result
     let mut deleted = change.running.nodes_with_deleted_claims();
     deleted.retain(|name| !change.options.lost.contains(name));
     if !deleted.is_empty() {
-        return refuse_deleted_claims(&deleted);
+        if change.nodes_without_claim().is_empty() {
+            return refuse_deleted_claims(&deleted);
+        }
+        // The user replaces these volumes one at a time. The planner spares the other pods.
+        shell.warn("claims_deleted", &[&claim_names(&deleted)])?;
     }
     check_removed(shell, change)?;
     if !change.undone.is_empty() && !change.options.overwrites {
@@ -69,7 +73,11 @@ pub(super) fn check_change(shell: &mut Shell<'_>, change: &Change<'_>) -> Result
 
 /// Stops the script because the claims of the nodes `names` are being deleted.
 pub(super) fn refuse_deleted_claims(names: &Names) -> Result<(), Abort> {
-    refuse("claims_deleted", &[&join(names.iter().map(|name| format!("{name}-data")), " ")])
+    refuse("claims_deleted", &[&claim_names(names)])
+}
+
+fn claim_names(nodes: &Names) -> String {
+    join(nodes.iter().map(|name| format!("{name}-data")), " ")
 }
 
 /// Checks that each new pod can start, and can work with the old pods.
