@@ -24,10 +24,15 @@ fn why_and_the_metrics_show_the_report_about_the_present_file() {
 
     rewrite(&cluster, |config| config.client.timeout_ms += 1);
     cluster.poll("the gauge is cleared", || (gauge("waiting") == Some(0.0)).then_some(()));
-    cluster.poll("`why` ignores the report", || findings(&cluster)?.is_empty().then_some(()));
+    let outdated = only_finding(&cluster, "controller_working");
+    assert!(outdated["text"].as_str().unwrap().contains("has not reported"), "{outdated}");
 
     report(&cluster, "in progress", 0);
-    assert_eq!(only_finding(&cluster, "controller_working")["severity"], "info");
+    let working = cluster.poll("`why` shows the new report", || {
+        let finding = only_finding(&cluster, "controller_working");
+        (finding["advice"] == waiting["advice"]).then_some(finding)
+    });
+    assert_eq!(working["severity"], "info");
 
     let heartbeat_s = report(&cluster, "applied", 600);
     let stopped = only_finding(&cluster, "controller_down");
