@@ -159,7 +159,7 @@ impl MembersService {
             }
             LeaderBody { leader: None, unpin: true } => coordinator::Request::Unpin,
             LeaderBody { .. } => {
-                return Err(Problem::bad_request("Invalid request")
+                return Err(Problem::bad_request("Missing required information")
                     .detail("send either `leader` or `\"unpin\": true`"));
             }
         };

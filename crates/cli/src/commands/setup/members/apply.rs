@@ -91,7 +91,7 @@ fn check_removals_are_wanted(
     };
     if own_file.is_none() {
         return Err(Failure::new(Exit::Refused, format!("the pending edit {}", edit.described()))
-            .hint("name the right file with --config, or the nodes with `paxosd members remove`"));
+            .hint("name the right file with --config, or use `paxosd members remove NAME`"));
     }
     let (owner, hint) = if edit.is_of_others {
         ("most machines", "give them your file; if theirs is right, name that with --config")
