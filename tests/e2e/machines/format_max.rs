@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use serde_json::json;
+
 use super::group::Group;
 use super::member::Member;
 use super::site::Site;
@@ -20,8 +22,12 @@ fn one_member_without_the_variable_does_not_close_the_way_back() {
     group.site.wait("format 9 is in force", || format_in_force() == 9);
 
     restart_without_variable(&mut group, 2);
-    let lead = format!("members lead m3 --url {}", group.url(port));
-    group.site.wait("m3 leads", || group.site.run(&lead).status.success());
+    let target = json!({ "targetID": group.listed(&group.members[2])["ID"] }).to_string();
+    group.site.wait("m3 leads", || {
+        let leader = group.members[group.leader()].port;
+        raw::post(leader, "/v3/maintenance/transfer-leadership", &target);
+        group.leader() == 2
+    });
     // The finding needs two rounds of queries, so the new leader has had its chance by then.
     group.why("The format stays at version 9, because");
     restart_without_variable(&mut group, 1);
