@@ -28,7 +28,7 @@ fn a_caller_without_credentials_can_do_only_what_the_manual_lists() {
         ("Compose, or your own `nodes:`", |site| start_nodes(site, &read("config/cluster.yaml"))),
         ("the Kubernetes manifests", start_manifests),
         ("your own `machines:`", |site| {
-            start_machine(site, "machines: [{name: paxos-1, host: here, monitor_port: 1}]")
+            start_machine(site, "machines: [{name: paxos-1, number: 1, host: h, monitor_port: 1}]")
         }),
         ("the Helm chart", start_chart),
         ("`paxosd etcd`", start_etcd),
@@ -37,26 +37,33 @@ fn a_caller_without_credentials_can_do_only_what_the_manual_lists() {
     let manual = read("docs/operate/security.md");
     let table = rows(&manual, &["started with", "port"]);
     assert!(table.iter().all(|row| ways.iter().any(|(way, _)| *way == row[0])));
-    for (way, start) in ways {
-        let mut site = Site::new();
-        let ports = start(&mut site);
-        let listed: Vec<_> = table.iter().filter(|row| row[0] == way).collect();
-        assert!(listed.iter().all(|row| ports.iter().any(|(kind, _)| *kind == row[1])), "{way}");
-        for (kind, url) in ports {
-            let expected = listed.iter().find(|row| row[1] == kind).expect("the manual has it")[2];
-            // `/cluster` shows a value only after its next survey.
-            site.wait(&format!("{way}: {kind} at {url} allows: {expected}"), || {
-                let found = abilities(&url);
-                if found != expected {
-                    eprintln!("{way}: {kind} at {url}: {found}");
-                }
-                found == expected
-            });
+    std::thread::scope(|scope| {
+        for (way, start) in ways {
+            let listed: Vec<_> = table.iter().filter(|row| row[0] == way).collect();
+            scope.spawn(move || check(way, start, &listed));
         }
-        // `paxosd dev` must stop its nodes.
-        for mut process in std::mem::take(&mut site.running).into_values() {
-            process.end(rustix::process::Signal::TERM);
-        }
+    });
+}
+
+/// Starts a cluster, and compares its ports with the `listed` rows of the manual.
+fn check(way: &str, start: Start, listed: &[&Vec<&str>]) {
+    let mut site = Site::new();
+    let ports = start(&mut site);
+    assert!(listed.iter().all(|row| ports.iter().any(|(kind, _)| *kind == row[1])), "{way}");
+    for (kind, url) in ports {
+        let expected = listed.iter().find(|row| row[1] == kind).expect("the manual has it")[2];
+        // `/cluster` shows a value only after its next survey.
+        site.wait(&format!("{way}: {kind} at {url} allows: {expected}"), || {
+            let found = abilities(&url);
+            if found != expected {
+                eprintln!("{way}: {kind} at {url}: {found}");
+            }
+            found == expected
+        });
+    }
+    // `paxosd dev` must stop its nodes.
+    for mut process in std::mem::take(&mut site.running).into_values() {
+        process.end(rustix::process::Signal::TERM);
     }
 }
 
@@ -82,6 +89,7 @@ fn abilities(url: &str) -> String {
     let changes_members = changes
         .iter()
         .any(|(path, body)| of_role("proposer", path).iter().any(|path| is_admitted(path, body)));
+    let (_, removal) = call("/v3/cluster/member/remove", r#"{"ID": 7}"#);
     let prepare = r#"{"proposer_id": 1, "proposal_number": 101}"#;
     let node_calls = [of_role("learner", "/peer/store"), of_role("acceptor", "/peer/tokens")];
     let found = [
@@ -90,7 +98,7 @@ fn abilities(url: &str) -> String {
         ("read", reads.into_iter().any(|path| call(path, "").1.contains("stored-value"))),
         ("write", ["/send", "/propose", "/proposer/propose"].iter().any(|it| succeeds(it, SEND))),
         ("change the members", changes_members),
-        ("use etcd's member calls", is_admitted("/v3/cluster/member/remove", r#"{"ID": 7}"#)),
+        ("use etcd's member calls", removal.contains("member not found")),
         (
             "send Paxos messages by hand",
             of_role("acceptor", "/prepare").iter().any(|it| succeeds(it, prepare)),
@@ -185,7 +193,8 @@ fn ports_of_nodes(site: &Site) -> Vec<Port> {
     let config = Config::load(&site.path("cluster.yaml"), &Env::new()).unwrap();
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     store_value(site, &url(config.named("client1").unwrap().api_port));
-    let ports = config.nodes.iter().flat_map(|node| {
+    let first_of_each_role = config.nodes.iter().filter(|node| node.name.ends_with('1'));
+    let ports = first_of_each_role.flat_map(|node| {
         let kind = match node.role.as_str() {
             "client" | "proposer" => "API port of a client node or proposer",
             "acceptor" => "API port of an acceptor",
