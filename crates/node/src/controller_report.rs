@@ -56,7 +56,7 @@ fn read(directory: &Path, file_text: Option<&str>, now_s: u64) -> Option<Control
         since: value("since").unwrap_or_default(),
         heartbeat_s,
         age_s: now_s.saturating_sub(heartbeat_s),
-        // If the `ConfigMap` is deleted, the report is about an empty text, and the pod keeps its file.
+        // Without the `ConfigMap`, the report is about an empty text, and the pod keeps its file.
         is_about_present_file: file_text.is_some_and(is_about) || is_about(""),
     })
 }

@@ -86,7 +86,7 @@ impl ApiError {
         Self { status: Some(CONFLICT), ..Self::new("act", &format!("{name} has changed")) }
     }
 
-    /// Returns whether the object has changed since it was read, so that the next round may succeed.
+    /// Returns whether the object has changed since it was read, so that a retry may succeed.
     pub(super) fn is_conflict(&self) -> bool {
         self.status == Some(CONFLICT) && !self.is_name_taken
     }

@@ -85,7 +85,8 @@ fn rejected(mistakes: &str, round: &Round) -> (State, String) {
         (Some(_), true) => format!(
             "{edit}\nOr return to the last accepted file:\n  \
              kubectl get configmap {ACCEPTED} -n {namespace} -o \
-             'go-template=data: {{cluster.yaml: {{{{index .data \"cluster.yaml\" | printf \"%q\"}}}}}}' | \
+             'go-template=data: {{cluster.yaml: {{{{index .data \"cluster.yaml\" \
+             | printf \"%q\"}}}}}}' | \
              kubectl patch configmap {CONFIG_MAP} -n {namespace} --patch-file /dev/stdin"
         ),
         (None, false) => {

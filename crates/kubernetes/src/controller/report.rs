@@ -29,8 +29,8 @@ pub(super) struct Report {
     reason: String,
     /// The digest of the file that the report is about.
     pub(super) file: String,
-    /// The `resourceVersion` of the `ConfigMap` that the report is about. Unlike the digest, kubectl
-    /// can compare it.
+    /// The `resourceVersion` of the `ConfigMap` that the report is about. Unlike the digest,
+    /// kubectl can compare it.
     version: String,
     /// When this state and reason began, in RFC 3339.
     since: String,

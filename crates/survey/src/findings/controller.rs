@@ -44,8 +44,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Replaces the advice that would carry out an edit, while the controller has rejected that edit
-    /// or is still to carry it out. Must run after all other checks.
+    /// Replaces the advice that would carry out an edit, while the controller has rejected that
+    /// edit or is still to carry it out. Must run after all other checks.
     pub(super) fn leave_edit_to_controller(&self, found: &mut Findings) {
         let Some(report) = self.running_controller() else { return };
         let advice = match report.present_state() {
@@ -125,8 +125,8 @@ impl ClusterView<'_> {
 }
 
 impl Finding {
-    /// Returns the key by which findings are sorted. After the errors comes the controller's report,
-    /// because it is the cause of what follows.
+    /// Returns the key by which findings are sorted. After the errors comes the controller's
+    /// report, because it is the cause of what follows.
     pub(crate) fn order(&self) -> (bool, bool, Severity) {
         let is_from_controller = self.kind.starts_with("controller_");
         (self.severity != Severity::Error, !is_from_controller, self.severity)

@@ -78,8 +78,8 @@ impl ClusterView<'_> {
             if ids.len() == 1 { "id" } else { "ids" },
             join_with_conjunction(&ids, "and")
         );
-        let advice = "If such a node belongs to the cluster, add it to the file of the other nodes. \
-                      Otherwise stop it; its own log says that it is refused.";
+        let advice = "If such a node belongs to the cluster, add it to the file of the other \
+                      nodes. Otherwise stop it; its own log says that it is refused.";
         (!nodes.is_empty()).then(|| finding(Kind::NodeRefused, &nodes, text, advice))
     }
 
