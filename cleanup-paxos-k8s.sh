@@ -140,8 +140,9 @@ remove_all_but_volumes() {
     delete poddisruptionbudgets --all
     delete networkpolicies --all
     delete configmaps paxos-dashboard
-    # Kubernetes deletes its Secret with it. A user who may not see the account has not created it.
-    ! is_visible serviceaccount paxos-node-key || delete serviceaccount paxos-node-key
+    # Kubernetes deletes its Secret with it. A user who may not delete the account has not created it.
+    delete serviceaccounts paxos-node-key 2>"$errors" || grep -q Forbidden "$errors" ||
+        fail 3 kubernetes_silent "$(last_error)"
 }
 
 # find_claims OPTION...: sets `claims` to those that kubectl selects, and to the deleted ones whose
