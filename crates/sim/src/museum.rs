@@ -2,10 +2,6 @@
 //! if it has one, and runs seeds until one breaks a rule. A bug that survives shows where the
 //! simulator is too weak.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
-use std::thread;
-
 use paxosd_core::types::planted::{Bug, plant};
 
 use crate::model::directed::{CASES, Case};
@@ -23,6 +19,16 @@ pub struct Seeds<'t> {
     pub from: u64,
     /// How many at most.
     pub most: u64,
+}
+
+impl Seeds<'_> {
+    /// Returns the seed that has killed `bug` in the earlier table.
+    #[must_use]
+    pub fn known(&self, bug: Bug) -> Option<u64> {
+        let start = format!("| `{}` |", bug.name());
+        let row = self.earlier.lines().find(|row| row.starts_with(&start))?;
+        row.rsplit('|').nth(1)?.trim().parse::<u64>().ok()?.checked_sub(1)
+    }
 }
 
 /// What became of one bug.
@@ -73,27 +79,15 @@ pub fn visit(
     if !plant(None) {
         return Err(NotPlanted);
     }
-    let next = AtomicUsize::new(0);
-    let threads = thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let (sender, receiver) = mpsc::channel();
     let mut exhibits = Vec::new();
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            let (sender, next) = (sender.clone(), &next);
-            scope.spawn(move || {
-                while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if sender.send(hunt(bug, seeds)).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        for exhibit in receiver {
+    runner::on_all_cores(
+        bugs,
+        |&bug| hunt(bug, seeds),
+        |exhibit| {
             on_exhibit(&exhibit);
             exhibits.push(exhibit);
-        }
-    });
+        },
+    );
     exhibits.sort_by_key(|exhibit| bugs.iter().position(|&bug| bug == exhibit.bug));
     Ok(exhibits)
 }
@@ -120,20 +114,17 @@ pub fn story(bug: Bug, seed: u64) -> Result<Story, NotPlanted> {
     Ok(story::tell(&Plan::of(seed), true))
 }
 
-/// Plays the bug's case, or runs seeds with it until one breaks a rule, and the same again without
-/// it.
+/// Plays the bug's case, or runs seeds with it until one breaks a rule, and that seed again without
+/// it. `directed::broken_cases` plays the cases without their bugs.
 fn hunt(bug: Bug, seeds: Seeds<'_>) -> Exhibit {
     let mut kill = None;
     if let Some(case) = CASES.iter().find(|case| case.bug == bug)
-        && let Some(violation) = play(Some(bug), case)
+        && let Some(violation) = play(case)
     {
-        let kill = Kill { seed: None, seeds: 0, violation, otherwise: play(None, case) };
+        let kill = Kill { seed: None, seeds: 0, violation, otherwise: None };
         return Exhibit { bug, kill: Some(kill) };
     }
-    let row = seeds.earlier.lines().find(|row| row.starts_with(&format!("| `{}` |", bug.name())));
-    let known =
-        row.and_then(|row| row.rsplit('|').nth(1)?.trim().parse::<u64>().ok()?.checked_sub(1));
-    for nth in known.into_iter().chain(0..seeds.most) {
+    for nth in seeds.known(bug).into_iter().chain(0..seeds.most) {
         let seed = seeds.from.wrapping_add(nth);
         if let Some(violation) = judge(Some(bug), seed) {
             let otherwise = judge(None, seed);
@@ -144,9 +135,9 @@ fn hunt(bug: Bug, seeds: Seeds<'_>) -> Exhibit {
     Exhibit { bug, kill }
 }
 
-/// The assertion that breaks in `case`.
-fn play(bug: Option<Bug>, case: &Case) -> Option<Violation> {
-    assert!(plant(bug), "this build can plant");
+/// The assertion that breaks in `case` with its bug.
+fn play(case: &Case) -> Option<Violation> {
+    assert!(plant(Some(case.bug)), "this build can plant");
     runner::catch(case.play).err()
 }
 

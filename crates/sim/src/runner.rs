@@ -2,9 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Once;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::{Mutex, Once, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -100,7 +98,7 @@ pub fn run_many(base: u64, seeds: u64, mut on_failure: impl FnMut(u64, &Violatio
     let began = Instant::now();
     let mut reports = Vec::new();
     on_all_cores(
-        seeds,
+        0..seeds,
         |nth| run(base.wrapping_add(nth), false),
         |report| {
             if let Some(violation) = &report.violation {
@@ -112,23 +110,23 @@ pub fn run_many(base: u64, seeds: u64, mut on_failure: impl FnMut(u64, &Violatio
     summarise(reports, began.elapsed())
 }
 
-/// Calls `work` with each number below `count`, on all cores. Passes each result to `on_result` as
-/// soon as it is ready.
-pub(crate) fn on_all_cores<T: Send>(
-    count: u64,
-    work: impl Fn(u64) -> T + Sync,
+/// Calls `work` with each input, on all cores. Passes each result to `on_result` as soon as it is
+/// ready.
+pub(crate) fn on_all_cores<I, T: Send>(
+    inputs: impl IntoIterator<Item = I, IntoIter: Send>,
+    work: impl Fn(I) -> T + Sync,
     on_result: impl FnMut(T),
 ) {
-    let next = AtomicU64::new(0);
+    let inputs = Mutex::new(inputs.into_iter());
+    let next = || inputs.lock().expect("taking an input does not panic").next();
     let threads = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..threads {
             let (sender, next, work) = (sender.clone(), &next, &work);
             scope.spawn(move || {
-                loop {
-                    let nth = next.fetch_add(1, Ordering::Relaxed);
-                    if nth >= count || sender.send(work(nth)).is_err() {
+                while let Some(input) = next() {
+                    if sender.send(work(input)).is_err() {
                         return;
                     }
                 }

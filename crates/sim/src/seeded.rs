@@ -36,7 +36,7 @@ pub struct Summary {
 pub fn run_many(model: Model, from: u64, seeds: u64) -> Summary {
     let mut summary = Summary::default();
     let run = |nth| (from.wrapping_add(nth), model(from.wrapping_add(nth), false));
-    crate::runner::on_all_cores(seeds, run, |(seed, Run { violation, coverage, .. })| {
+    crate::runner::on_all_cores(0..seeds, run, |(seed, Run { violation, coverage, .. })| {
         summary.failures.extend(violation.map(|violation| (seed, violation)));
         for (kind, count) in coverage {
             *summary.coverage.entry(kind).or_default() += count;

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Parser;
 use paxosd_core::types::planted::Bug;
@@ -34,7 +34,7 @@ struct Arguments {
     #[arg(long, default_value_t = 200)]
     controls: u64,
     /// Tries first the seed that has killed each bug according to crates/sim/README.md.
-    #[arg(long, conflicts_with_all = ["write", "from"])]
+    #[arg(long, conflicts_with = "from")]
     quick: bool,
     /// Tells everything that happens in the seed that kills the one bug.
     #[arg(long, requires = "bugs")]
@@ -98,8 +98,15 @@ fn show(arguments: &Arguments) -> Result<bool, Error> {
         controls.failures.len(),
         took.as_secs_f64(),
     );
+    let searched = exhibits.iter().filter_map(|it| Some((it.bug, it.kill.as_ref()?.seed?)));
+    let outdated = searched.filter(|&(bug, seed)| seeds.known(bug) != Some(seed)).count();
     if let Some(path) = &arguments.write {
-        write(path, &document(&exhibits, seeds, took))?;
+        write(path, &document(&exhibits, seeds))?;
+    } else if arguments.quick && outdated > 0 {
+        println!(
+            "OUTDATED: {outdated} bugs needed a search for their seed. To make the next run quick, \
+             add `--write crates/sim/README.md`."
+        );
     }
     let is_killed = |it: &Exhibit| it.kill.as_ref().is_some_and(Kill::is_its_own);
     exhibits.iter().filter(|it| !is_killed(it)).for_each(tell);
@@ -170,16 +177,14 @@ fn rule(violation: &sim::Violation) -> String {
     format!("an assertion: {words}")
 }
 
-fn document(exhibits: &[Exhibit], seeds: Seeds<'_>, took: Duration) -> String {
+fn document(exhibits: &[Exhibit], seeds: Seeds<'_>) -> String {
     let most = exhibits.iter().filter_map(|it| it.kill.as_ref()).map(|kill| kill.seeds).max();
     format!(
-        "{}\n{} bugs, each planted alone, seeds from {} on; the hardest took {} seeds, all of them \
-         {:.0} s.\n",
+        "{}\n{} bugs, each planted alone, seeds from {} on; the hardest took {} seeds.\n",
         table(exhibits),
         exhibits.len(),
         seeds.from,
         most.unwrap_or(0),
-        took.as_secs_f64(),
     )
 }
 

@@ -1,5 +1,7 @@
 //! Which directed case shows which planted bug.
 
+use std::collections::BTreeSet;
+
 use paxosd_core::types::planted::Bug;
 
 use super::{
@@ -10,11 +12,12 @@ use crate::kv::{
     a_move_of_the_watches_ends_no_stream, progress_does_not_fall_at_a_failover,
     watches_move_to_a_faster_learner,
 };
+use crate::oracle::Violation;
 use crate::rollout::first_seeds_hold;
 use crate::straggler::leaders;
 use crate::{
-    bulk, distance, events, fleet, learner_choice, mounts, old_copies, removals, slow, takeover,
-    transit,
+    bulk, distance, events, fleet, learner_choice, mounts, old_copies, removals, runner, slow,
+    takeover, transit,
 };
 
 /// A case, and the bug that it shows.
@@ -24,6 +27,21 @@ pub struct Case {
     pub bug: Bug,
     /// Plays the case.
     pub play: fn(),
+}
+
+/// Plays each case without its bug, on all cores, and returns those that break a rule. A case that
+/// shows several bugs is played once.
+#[must_use]
+pub fn broken_cases() -> Vec<(Bug, Violation)> {
+    let mut seen = BTreeSet::new();
+    let cases: Vec<&Case> = CASES.iter().filter(|case| seen.insert(case.play)).collect();
+    let mut broken = Vec::new();
+    runner::on_all_cores(
+        cases,
+        |case| runner::catch(case.play).err().map(|violation| (case.bug, violation)),
+        |outcome| broken.extend(outcome),
+    );
+    broken
 }
 
 /// All cases.

@@ -1,5 +1,6 @@
 //! Tests the simulator from outside, and runs its fixed seeds.
 
+mod cases;
 mod check;
 mod events;
 mod histories;
