@@ -244,6 +244,16 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     new.finish()
 }
 
+/// Keeps the secrets in and below `dir` out of Git, unless `dir` has its own rules.
+///
+/// # Errors
+/// When the disk fails or is full.
+pub fn ignore_secrets_in_git(dir: &Path) -> io::Result<()> {
+    const RULES: &str = "# Secrets of paxosd.\n*.key\n*.proof\n*.tickets\n*.token\ntoken\n";
+    let file = dir.join(".gitignore");
+    if file.exists() { Ok(()) } else { replace_private(&file, RULES.as_bytes()) }
+}
+
 /// Durably creates the directory `path` and its missing parents. Does nothing if `path` exists.
 pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };

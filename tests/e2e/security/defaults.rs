@@ -10,6 +10,8 @@ use testkit::secured::{settings, without_tls};
 
 use super::credentials::write_chain;
 use crate::Cluster;
+use crate::machines::member::Member;
+use crate::machines::site::Site;
 
 #[test]
 fn data_is_private_also_in_a_directory_that_existed_before() {
@@ -32,7 +34,11 @@ fn data_is_private_also_in_a_directory_that_existed_before() {
 
 #[test]
 fn git_takes_no_key_and_no_token() {
-    let dir = tempfile::tempdir().unwrap();
+    let mut site = Site::new();
+    let [member] = Member::all(&mut site, "m", "http");
+    member.start(&mut site, "");
+    site.wait("it has its secrets", || site.path("m1.etcd/member.proof").exists());
+    let dir = site.path("");
     let run = |program: &str, line: &str| {
         let done = Command::new(program).args(line.split(' ')).current_dir(&dir).output().unwrap();
         assert!(done.status.success(), "{done:?}");
@@ -41,9 +47,12 @@ fn git_takes_no_key_and_no_token() {
     run("git", "init --quiet");
     run(env!("CARGO_BIN_EXE_paxosd"), "init 127.0.0.11");
     run(env!("CARGO_BIN_EXE_paxosd"), "certs tls --config paxosd-cluster/admin/cluster.yaml");
+    site.running.clear();
     let added = run("git", "add --all --dry-run");
     assert!(added.contains("'tls/ca.crt'") && added.contains("machine1/cluster.yaml"), "{added}");
-    assert!(!added.contains(".key'") && !added.contains("/token'"), "{added}");
+    for secret in [".key'", "/token'", ".proof'", ".tickets'"] {
+        assert!(!added.contains(secret), "{added}");
+    }
 }
 
 #[test]

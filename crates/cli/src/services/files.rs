@@ -39,9 +39,6 @@ pub(crate) fn create_private_dir(dir: &Path) -> Result<(), Failure> {
 
 /// Keeps the keys and tokens in and below `dir` out of Git, unless `dir` has its own rules.
 pub(crate) fn ignore_secrets_in_git(dir: &Path) -> Result<(), Failure> {
-    const IGNORE_FILE: &str = ".gitignore";
-    if dir.join(IGNORE_FILE).exists() {
-        return Ok(());
-    }
-    write_private_file(dir, IGNORE_FILE, "# Secrets of paxosd.\n*.key\n*.token\ntoken\n")
+    paxosd_storage::ignore_secrets_in_git(dir)
+        .map_err(|error| Failure::io(format_args!("write {}/.gitignore", dir.display()), &error))
 }

@@ -12,7 +12,7 @@ use paxosd_config::{Config, NodeConfig};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 use paxosd_http::access::{Evidence, NodeClaim, Proof};
-use paxosd_storage::replace_private;
+use paxosd_storage::{directory_of, ignore_secrets_in_git, replace_private};
 use tracing::warn;
 
 use super::locations::{Location, configured_locations};
@@ -82,12 +82,9 @@ pub(crate) fn load_command_proof(shared: &Shared) {
     if !config.nodes.iter().any(|node| has_disk(node) && node.host == shared.me.host) {
         fs::create_dir_all(&config.data_dir).ok();
     }
-    let text = format!(
-        "{}
-",
-        own.get_or_init(random_proof).header_text(shared.me.id)
-    );
+    let text = format!("{}\n", own.get_or_init(random_proof).header_text(shared.me.id));
     // A full disk must not keep the node from starting.
+    ignore_secrets_in_git(directory_of(&file)).ok();
     if let Err(error) = replace_private(&file, text.as_bytes())
         && has_disk(&shared.me)
         && !file.exists()
