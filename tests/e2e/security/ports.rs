@@ -52,13 +52,12 @@ fn check(way: &str, start: Start, listed: &[&Vec<&str>]) {
     assert!(listed.iter().all(|row| ports.iter().any(|(kind, _)| *kind == row[1])), "{way}");
     for (kind, url) in ports {
         let expected = listed.iter().find(|row| row[1] == kind).expect("the manual has it")[2];
-        // `/cluster` shows a value only after its next survey.
+        // `/cluster` shows a value only after its next survey, so an ability may appear late.
         site.wait(&format!("{way}: {kind} at {url} allows: {expected}"), || {
-            let found = abilities(&url);
-            if found != expected {
-                eprintln!("{way}: {kind} at {url}: {found}");
-            }
-            found == expected
+            let found = abilities(&site, &url);
+            let extra: Vec<_> = found.iter().filter(|it| !expected.contains(**it)).collect();
+            assert!(extra.is_empty(), "{way}: {kind} at {url} also allows {extra:?}");
+            found.join(", ") == expected
         });
     }
     // `paxosd dev` must stop its nodes.
@@ -68,10 +67,18 @@ fn check(way: &str, start: Start, listed: &[&Vec<&str>]) {
 }
 
 /// Returns what a caller without credentials can do at `url`, in the words of the manual.
-fn abilities(url: &str) -> String {
+fn abilities(site: &Site, url: &str) -> Vec<&'static str> {
     let origin = format!("origin: {url}");
     let forged = ["paxos-node: 1", "paxos-incarnation: 7", &origin];
-    let call = |path: &str, body: &str| curl(&format!("{url}{path}"), body, &forged);
+    // A role that is still starting refuses everybody, before it looks at the caller.
+    let call = |path: &str, body: &str| {
+        let mut response = (0, String::new());
+        site.wait(&format!("{url}{path} responds"), || {
+            response = curl(&format!("{url}{path}"), body, &forged);
+            response.0 != 0 && !response.1.contains("This node is starting")
+        });
+        response
+    };
     let succeeds = |path: &str, body: &str| call(path, body).0 == 200;
     let is_admitted = |path: &str, body: &str| {
         let (status, text) = call(path, body);
@@ -105,8 +112,7 @@ fn abilities(url: &str) -> String {
         ),
         ("act as a node", node_calls.iter().flatten().any(|path| succeeds(path, ""))),
     ];
-    let found: Vec<&str> = found.iter().filter(|(_, is_so)| *is_so).map(|(it, _)| *it).collect();
-    found.join(", ")
+    found.iter().filter(|(_, is_so)| *is_so).map(|(it, _)| *it).collect()
 }
 
 /// Returns the status and the body of a response. The request is a POST if it has a `body`.
