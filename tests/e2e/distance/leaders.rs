@@ -50,8 +50,6 @@ fn a_slow_leader_stays_if_the_operator_has_chosen_it() {
     let settings = format!("{LONG_ELECTION_TIMEOUT}api: {{admin_calls: true}}\n");
     let regions = Regions::machines_with(&settings, connect_equally);
     let Parts { leader, first_follower: chosen, .. } = regions.parts();
-    // A proposer that has not learned the first epoch yet ignores its appointment.
-    regions.let_nodes_measure(leader);
     regions.move_leader(leader, chosen);
     let _throttle = Throttle::start(regions.pid(chosen)).unwrap();
 

@@ -184,20 +184,32 @@ impl EtcdCall {
         let successor = target.and_then(|node| self.node_on_machine_of(node, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
         Origin::name_object(Some(shared.name_of(successor)));
-        let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
-        let to = Address::new(&leader.host, leader.api_port);
-        let reply = shared.http.post_json(&to, "/members/leader", body, self.timeout()).await;
-        let reply = reply.map_err(|_| Error::timed_out())?;
-        if !reply.status.is_success() {
-            return Err(reason(&reply.body).map_or_else(Error::timed_out, Error::unavailable));
-        }
+        self.appoint(leader.id, successor).await?;
         let has_taken_over = async {
             while shared.leader_node() != Some(successor) {
                 sleep(POLL_INTERVAL).await;
             }
         };
         timeout(self.timeout(), has_taken_over).await.map_err(|_| Error::timed_out())?;
+        // A proposer can miss its appointment and still win the election, for example just after
+        // its start. Only a request that it handles as the leader is sure to pin it.
+        self.appoint(successor, successor).await?;
         Ok(MoveLeaderResponse::default())
+    }
+
+    /// Asks the proposer `leader` to hand over to `successor`.
+    async fn appoint(&self, leader: NodeId, successor: NodeId) -> Result<(), Error> {
+        let shared = &self.service.shared;
+        let to = shared.config().node(leader).map(|node| Address::new(&node.host, node.api_port));
+        let to = to.ok_or_else(|| Error::unavailable(NO_LEADER_ERROR_TEXT))?;
+        let body = json!({ "leader": shared.name_of(successor) }).to_string().into();
+        let reply = shared.http.post_json(&to, "/members/leader", body, self.timeout()).await;
+        let reply = reply.map_err(|_| Error::timed_out())?;
+        if reply.status.is_success() {
+            Ok(())
+        } else {
+            Err(reason(&reply.body).map_or_else(Error::timed_out, Error::unavailable))
+        }
     }
 
     /// Fetches the cluster id from a learner, and stores it. Concurrent calls share one query.
