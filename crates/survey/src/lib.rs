@@ -44,7 +44,7 @@ mod surveyor;
 mod table;
 pub mod top;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use ask::{LISTED_PEERS, ONLY_CLUSTER, fetch_newest_values, health_problem};
@@ -88,6 +88,8 @@ pub struct Plan {
     pub asked: Option<String>,
     /// The nodes to query.
     pub nodes: Vec<Target>,
+    /// Those of `nodes` that only gossip knows.
+    pub unlisted: BTreeSet<NodeId>,
     /// The machines, if the configuration groups its nodes into machines.
     pub machines: Vec<Machine>,
     /// The size at which an acceptor's journal is full, in bytes.

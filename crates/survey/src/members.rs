@@ -1,6 +1,8 @@
 //! Determines the members: the acceptors that vote, and the learners that count as copies of the
 //! data. The epoch defines the members. The configuration may list more nodes or fewer.
 
+use std::collections::BTreeSet;
+
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 
@@ -12,10 +14,7 @@ use super::cluster::Votes;
 /// newest epoch that any node reports. Members that are not in `nodes` are added as nodes that are
 /// down. If no node reports the members, all configured nodes remain members.
 pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
-    let knowing =
-        nodes.iter().filter_map(QueriedNode::state).filter(|state| !state.voters.is_empty());
-    let newest = knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()));
-    let Some(newest) = newest else { return };
+    let Some(newest) = state_with_newest_epoch(nodes) else { return };
     let acceptors = newest.voters.clone();
     let learners = member_learner_ids(newest, nodes);
     mark_members_of_role(nodes, Role::Acceptor, &acceptors);
@@ -23,6 +22,24 @@ pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
         mark_members_of_role(nodes, Role::Learner, &learners);
     }
     nodes.sort_by_key(|node| node.target.id);
+}
+
+/// Drops the nodes that have left: they do not respond, and neither the configuration nor the epoch
+/// lists them. Gossip takes a while to declare such a node dead.
+pub(super) fn drop_departed(nodes: &mut Vec<QueriedNode>, unlisted: &BTreeSet<NodeId>) {
+    let Some(newest) = state_with_newest_epoch(nodes) else { return };
+    let Some(mut members) = member_learner_ids(newest, nodes) else { return };
+    members.extend(&newest.voters);
+    nodes.retain(|node| {
+        let id = node.target.id;
+        !node.is_unreachable() || !unlisted.contains(&id) || members.contains(&id.get().into())
+    });
+}
+
+fn state_with_newest_epoch(nodes: &[QueriedNode]) -> Option<&NodeState> {
+    let knowing =
+        nodes.iter().filter_map(QueriedNode::state).filter(|state| !state.voters.is_empty());
+    knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()))
 }
 
 /// Returns the ids of the learners that are members of the epoch. Proposers of older versions
@@ -140,6 +157,19 @@ mod tests {
             count_members(&nodes, Role::Acceptor).missing,
             ["old", "acceptor 12", "listed_there"]
         );
+    }
+
+    #[test]
+    fn a_silent_node_has_left_only_if_neither_the_file_nor_the_epoch_lists_it() {
+        let state = r#"{"epoch_number":2,"voters":[4,5,6],"counted_learners":[7]}"#;
+        let mut nodes = with(healthy(), "proposer1", |node| node.result = Ok(report(state)));
+        for silent in ["acceptor1", "learner1", "learner2", "client1"] {
+            nodes = with(nodes, silent, |node| node.result = Err(QueryFailure::Down));
+        }
+        let unlisted = [4, 7, 8, 10].map(|id| NodeId::new(id).unwrap());
+        drop_departed(&mut nodes, &unlisted.into());
+        assert_eq!(nodes.len(), 9);
+        assert!(nodes.iter().all(|node| node.target.name != "learner2"));
     }
 
     #[test]

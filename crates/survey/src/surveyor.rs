@@ -12,7 +12,7 @@ use super::ask::{NodeReport, NodeState, QueriedNode, QueryFailure, query_node};
 use super::capacity::ListSize;
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{ClusterView, Findings, Kind};
-use super::members::{count_members, mark_members};
+use super::members::{count_members, drop_departed, mark_members};
 use super::progress::{NodeActivity, rates};
 use super::{Plan, SLOW_NETWORK_TIMEOUT, hosts};
 
@@ -108,6 +108,7 @@ impl Surveyor {
         let mut nodes = asking.join_all().await;
         nodes.sort_by_key(|node| node.target.id);
         mark_foreign_epochs(&mut nodes, &plan.cluster);
+        drop_departed(&mut nodes, &plan.unlisted);
         nodes
     }
 

@@ -178,12 +178,13 @@ impl Source for Nodes {
                     target.monitor = Some(target.api.clone());
                 }
             }
-            let others = unlisted_nodes(&view, |node| config.node(node).is_some());
+            let others = || unlisted_nodes(&view, |node| config.node(node).is_some());
+            plan.unlisted = others().map(|node| node.member.id).collect();
             let named = |node: &NodeStatus| {
                 survey_target_from_gossip(node, shared.name_of(node.member.id), config.scheme())
             };
             plan.nodes.extend(
-                others.map(named).map(|target| with_machine_ports(target, &config, &shared.me)),
+                others().map(named).map(|target| with_machine_ports(target, &config, &shared.me)),
             );
         }
         let recent_changes = self.recent_changes.lock();

@@ -12,6 +12,13 @@ use crate::{ControllerReport, ControllerState};
 /// and a kubelet may pass the report on 90 seconds late.
 const HEARTBEAT_AGE_MAX_S: u64 = 300;
 
+const CONTROLLER_KINDS: [Kind; 4] = [
+    Kind::ControllerDown,
+    Kind::ControllerRejected,
+    Kind::ControllerWaiting,
+    Kind::ControllerWorking,
+];
+
 impl ClusterView<'_> {
     /// Reports what the controller says about the present file, or that the controller has stopped.
     /// Must run after `check_setup`, because it may replace the advice of `config_refused`.
@@ -128,7 +135,7 @@ impl Finding {
     /// Returns the key by which findings are sorted. After the errors comes the controller's
     /// report, because it is the cause of what follows.
     pub(crate) fn order(&self) -> (bool, bool, Severity) {
-        let is_from_controller = self.kind.starts_with("controller_");
+        let is_from_controller = CONTROLLER_KINDS.iter().any(|kind| self.kind == kind.word());
         (self.severity != Severity::Error, !is_from_controller, self.severity)
     }
 }
