@@ -112,6 +112,8 @@ change_the_members() {
     [[ -z $(comm -23 - <(pods) <<<"$before") ]] || fail 'a node has restarted'
     edit "$(without learner1 learner2)" "$(line learner4 14)" "$(line learner5 15)"
     reaches applied '--data-of learner1 --data-of learner2'
+    output=$(paxosd_in client2 why 2>&1) || true
+    [[ $output != *learner[12]* ]] || fail "a removed learner is missed: $output"
     has_nodes proposer{1..3} acceptor{1..5} learner{3..5} client{1,2}
     soon learner3 curl --silent --noproxy '*' http://198.18.77.11:30821/health
     output=$(kubectl get ingress -n paxos -o 'jsonpath={..rules}')
@@ -256,11 +258,16 @@ bring_back_and_lose_a_node() {
 
 # The script's file is stale now. With the running file, it takes over the controller's nodes.
 return_to_the_script() {
-    local before
+    local before dry_run
+    dry_run=$(grep -m 1 'controller --dry-run' "$root/docs/operate/controller.md")
+    ! output=$(bash -c "$dry_run" 2>&1) || fail "the stale file would be accepted: $output"
+    expect 'has had a volume'
     deploy 4
     expect 'did not deploy'
     before=$(pods)
     shown "$(grep -o 'kubectl get configmap.*' <<<"$output")"
+    shown "$dry_run"
+    expect 'stay as they are'
     [[ $(pods) == "$before" ]] || fail 'a node has restarted'
     reaches applied
     shown "kubectl get configmap paxos-controller -n paxos -o 'jsonpath={.data.state}: {.data.reason}'"

@@ -59,14 +59,15 @@ const SAFE_ACCEPTORS_MIN: usize = 3;
 /// a stored instant has about the same meaning in the next process.
 #[derive(Debug, Clone, Copy)]
 struct Clock {
-    started: std::time::Instant,
+    started: tokio::time::Instant,
     started_at: Instant,
 }
 
 impl Clock {
     fn start() -> Self {
         let since_1970 = UNIX_EPOCH.elapsed().unwrap_or_default();
-        Self { started: std::time::Instant::now(), started_at: Instant::from_nanos(0) + since_1970 }
+        let started_at = Instant::from_nanos(0) + since_1970;
+        Self { started: tokio::time::Instant::now(), started_at }
     }
 
     fn now(self) -> Instant {

@@ -11,6 +11,9 @@ pub struct ControllerArgs {
     /// asks the nodes of a secured cluster in their own pods.
     #[arg(long, value_name = "DIR", default_value = "/etc/paxosd-monitoring")]
     pub monitoring_dir: PathBuf,
+    /// Change nothing, and print what the controller would do with the file on standard input.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// The options of `paxosd deploy-steps`, which are those of `deploy-paxos-k8s.sh`.

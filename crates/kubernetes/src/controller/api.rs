@@ -104,7 +104,7 @@ impl ApiError {
 /// A client of the Kubernetes API. Objects stay JSON, so that a copy keeps the fields of newer
 /// versions of Kubernetes.
 pub(super) struct Api {
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl Api {

@@ -103,7 +103,7 @@ fn rejected(mistakes: &str, round: &Round) -> (State, String) {
     (State::Rejected, format!("{mistakes}\n{advice}"))
 }
 
-fn describe_reuse(reuse: &Reuse, round: &Round) -> String {
+pub(super) fn describe_reuse(reuse: &Reuse, round: &Round) -> String {
     let (name, message) = match reuse {
         Reuse::Name(name) => (
             name,

@@ -9,16 +9,22 @@
 //! - `actions` performs a decision. `template` derives the objects of a new node from the other
 //!   nodes, and `routes` updates the objects that lead to the nodes.
 //! - `explain` words the state of the edit, and `report` publishes it.
+//! - `preview` says what would happen to a file, and changes nothing.
 
 mod actions;
 mod api;
 mod explain;
+#[cfg(test)]
+mod fake;
 mod nodes;
+mod preview;
 mod report;
 mod review;
 mod round;
 mod routes;
 mod template;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -35,10 +41,12 @@ use self::actions::ActionError;
 pub use self::api::ConnectError;
 use self::api::{Api, ApiError, Kind};
 use self::nodes::NodeClient;
+pub use self::preview::{PreviewError, preview};
 use self::report::{Report, State};
-use self::round::Round;
+use self::round::{Round, read_config_maps};
 use crate::json::{annotation, name_of, text_at, version_of};
 use crate::lease::{LEASE, LEASE_DURATION, lease_object, parse_lease};
+use crate::observer::Responses;
 use crate::{CONFIG_MAP, Clock, REFRESH_ANNOTATION};
 
 /// The name of the controller's pod, under which it holds the Lease.
@@ -60,6 +68,9 @@ const LEASE_RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 /// If an edit makes no progress for this long, its state becomes `waiting`.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+/// If all rounds fail for this long, the report says why.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
+
 /// Runs the controller until the future is dropped. `monitoring_dir` may have the files `token` and
 /// `ca.crt`, with which the controller asks the nodes.
 ///
@@ -68,38 +79,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub async fn run(monitoring_dir: PathBuf) -> Result<Infallible, ConnectError> {
     let api = Api::in_cluster()?;
     info!(namespace = api.namespace(), "following the ConfigMap {CONFIG_MAP}");
-    let clock = Clock::start();
-    let mut process = Process {
-        api,
-        monitoring_dir,
-        clock,
-        controller: None,
-        lease_watch: LeaseWatch::default(),
-        file_version: String::new(),
-        last_progress: clock.now(),
+    let ask_nodes = async |api: &Api, round: &Round| {
+        round.ask_nodes(&mut NodeClient::new(api, round, &monitoring_dir)).await
     };
-    loop {
-        let pause = match Box::pin(process.run_round()).await {
-            Ok(State::InProgress) => POLL_INTERVAL,
-            Ok(State::Waiting) => WAITING_INTERVAL,
-            Ok(State::Applied | State::Rejected) => IDLE_INTERVAL,
-            Err(error) if error.is_conflict() => {
-                debug!(%error, "an object has changed since it was read");
-                POLL_INTERVAL
-            }
-            Err(error) => {
-                warn!(%error, "cannot follow the ConfigMap; trying again");
-                WAITING_INTERVAL
-            }
-        };
-        process.sleep_unless_edited(pause).await;
-    }
+    match Process::new(api).run(ask_nodes).await {}
 }
 
 /// The state of the running controller.
 struct Process {
     api: Api,
-    monitoring_dir: PathBuf,
     clock: Clock,
     /// `None` until the stored report has been read.
     controller: Option<Controller>,
@@ -118,15 +106,64 @@ struct HeldLease {
 }
 
 impl Process {
+    fn new(api: Api) -> Self {
+        let clock = Clock::start();
+        Self {
+            api,
+            clock,
+            controller: None,
+            lease_watch: LeaseWatch::default(),
+            file_version: String::new(),
+            last_progress: clock.now(),
+        }
+    }
+
+    /// Runs one round after the other.
+    async fn run(mut self, ask_nodes: impl AsyncFn(&Api, &Round) -> Responses) -> Infallible {
+        let mut failing_since = None;
+        loop {
+            let result = Box::pin(self.run_round(&ask_nodes)).await;
+            let now = self.clock.now();
+            failing_since = result.is_err().then(|| failing_since.unwrap_or(now));
+            let is_lasting = failing_since.is_some_and(|at| now.since(at) >= FAILURE_PATIENCE);
+            let pause = match result {
+                Ok(State::InProgress) => POLL_INTERVAL,
+                Ok(State::Waiting) => WAITING_INTERVAL,
+                Ok(State::Applied | State::Rejected) => IDLE_INTERVAL,
+                Err(error) if error.is_conflict() && !is_lasting => {
+                    debug!(%error, "an object has changed since it was read");
+                    POLL_INTERVAL
+                }
+                Err(error) => {
+                    warn!(%error, "cannot follow the ConfigMap; trying again");
+                    if is_lasting && let Err(error) = self.report_failure(error).await {
+                        warn!(%error, "cannot report that either");
+                    }
+                    WAITING_INTERVAL
+                }
+            };
+            self.sleep_unless_edited(pause).await;
+        }
+    }
+
+    /// Reports the `error` that ends each round before its own report.
+    async fn report_failure(&self, error: ApiError) -> Result<(), ApiError> {
+        let round = Round::of(read_config_maps(&self.api).await?, self.api.namespace());
+        let reason = ActionError::Api(error).to_string();
+        Report::new(State::Waiting, &reason, None, &round).publish(&self.api, &round, false).await
+    }
+
     /// Observes, acts and reports once. Returns the reported state.
-    async fn run_round(&mut self) -> Result<State, ApiError> {
+    async fn run_round(
+        &mut self,
+        ask_nodes: &impl AsyncFn(&Api, &Round) -> Responses,
+    ) -> Result<State, ApiError> {
         // Read the Lease first. Taking it later then fails if the script has held it meanwhile.
         let lease = parse_lease(self.api.get(Kind::LEASE, LEASE).await?.as_ref());
         let is_paused = !self.lease_watch.is_available(self.clock.now(), OWN_POD, &lease);
         let mut round = Round::read(&self.api).await?;
         if !is_paused {
-            let mut nodes = NodeClient::new(&self.api, &round, &self.monitoring_dir);
-            let responses = round.ask_nodes(&mut nodes).await;
+            let responses = ask_nodes(&self.api, &round).await;
             round.set_responses(responses);
         }
         let observed = round.observed();

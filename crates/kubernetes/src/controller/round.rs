@@ -47,10 +47,7 @@ pub(super) struct Round {
 impl Round {
     /// Reads the objects. The nodes are asked afterwards.
     pub(super) async fn read(api: &Api) -> Result<Self, ApiError> {
-        let mut objects = Objects::default();
-        for name in [CONFIG_MAP, ACCEPTED, CONTROLLER] {
-            objects.extend(api.get(Kind::CONFIG_MAP, name).await?);
-        }
+        let mut objects = read_config_maps(api).await?;
         objects.extend(api.list(Kind::CLAIM, "").await?);
         let mut deployments = api.list(Kind::DEPLOYMENT, "role").await?;
         deployments.retain(|it| Pod::of(it).role().parse::<Role>().is_ok());
@@ -181,6 +178,15 @@ impl Round {
                     || ids.is_some_and(|(own, theirs)| own != theirs))
         })
     }
+}
+
+/// Reads the edited file, the accepted copy and the report.
+pub(super) async fn read_config_maps(api: &Api) -> Result<Objects, ApiError> {
+    let mut objects = Objects::default();
+    for name in [CONFIG_MAP, ACCEPTED, CONTROLLER] {
+        objects.extend(api.get(Kind::CONFIG_MAP, name).await?);
+    }
+    Ok(objects)
 }
 
 /// Returns whether `deployment` was generated, and not written by a person.
