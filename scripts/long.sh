@@ -20,7 +20,7 @@ seeds() {
     local seed=$SRANDOM
     printf 'seed: %s\n' "$seed"
     PROPTEST_RNG_SEED=$seed PAXOSD_E2E_SEED=$seed PAXOSD_CHAOS_SEED=$seed \
-        PAXOSD_ETCD_SEED=$seed PAXOSD_CONTAINERS_SEED=$seed .ci/run tests ignored containers
+        PAXOSD_ETCD_SEED=$seed PAXOSD_CONTAINERS_SEED=$seed .ci/run tests ignored long containers
     PAXOSD_CHAOS_SEED=$seed PAXOSD_CHAOS_SECONDS=600 cargo test --release --test chaos
 }
 

@@ -1,6 +1,8 @@
 #!/usr/bin/env bats
 # Tests how deploy-paxos-k8s.sh installs the controller, pauses it, and keeps the accepted copy.
 
+# bats file_tags=slow
+
 load common
 load played
 
@@ -51,6 +53,7 @@ is_group_empty() { ! pgrep --pgroup "$group" --runstates D,R,S; }
 
 teardown() { [[ -z ${group:-} ]] || kill -- "-$group" 2>/dev/null || true; }
 
+# bats test_tags=sample
 @test "the controller is installed last, with the image, namespace and pull secrets of the nodes" {
     mkdir k8s/overlays/ours
     cat >k8s/overlays/ours/kustomization.yaml <<'YAML'
@@ -252,6 +255,7 @@ YAML
     field ConfigMap.paxos-accepted .data.nodes | grep -x 'acceptor3 6 acceptor removed'
 }
 
+# bats test_tags=sample
 @test "after an edit of the ConfigMap, the script stops and says how to fetch the file" {
     local fetch="kubectl get configmap paxos-config -n paxos -o 'jsonpath={.data.cluster\\.yaml}'"
     fetch+=' >config/cluster.yaml'
@@ -269,6 +273,7 @@ YAML
     refused 0 'log.format' --dry-run
 }
 
+# bats test_tags=sample
 @test "the script restarts no node whose volume claim is being deleted" {
     deploy
     printf 'learner1-data\n' >"$STANDIN/deleted_claims"

@@ -3,6 +3,8 @@
 # cluster of ten nodes. A command that needs more than this machine is in ELSEWHERE, or is for
 # Kubernetes: tests/kubernetes runs those.
 
+# bats file_tags=documents
+
 load common
 load blocks
 

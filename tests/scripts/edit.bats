@@ -1,6 +1,8 @@
 #!/usr/bin/env bats
 # Tests how deploy-paxos-k8s.sh applies an edit. tests/kubernetes/run.sh has real pods.
 
+# bats file_tags=slow
+
 load common
 load played
 
@@ -21,6 +23,7 @@ setup() { play_pods && deploy; }
     no_calls restart
 }
 
+# bats test_tags=sample
 @test "a removed node stops only when it is no member any more, and keeps its volume" {
     printf 'acceptor3-data\n' >"$STANDIN/objects"
     add_acceptor4 config/cluster.yaml

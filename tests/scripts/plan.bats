@@ -1,6 +1,8 @@
 #!/usr/bin/env bats
 # Tests what deploy-paxos-k8s.sh remembers, announces and refuses before it changes a cluster.
 
+# bats file_tags=slow
+
 load common
 load played
 
@@ -35,6 +37,7 @@ keep_only_data() {
     [ "$(secured_nodes)" -eq 10 ]
 }
 
+# bats test_tags=sample
 @test "only an overlay on the command line takes protection away" {
     deploy --overlay minikube-tls
     sed -i 's/value: required/value: optional/' k8s/tls/kustomization.yaml

@@ -1,6 +1,8 @@
 #!/usr/bin/env bats
 # Tests the order in which deploy-paxos-k8s.sh restarts nodes. tests/kubernetes/edits.sh has real pods.
 
+# bats file_tags=slow
+
 load common
 load played
 
@@ -54,6 +56,7 @@ updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied
     [[ $status -eq 1 && $output == *'proposer3 does not run with the new file'* && -z $(updated) ]]
 }
 
+# bats test_tags=sample
 @test "the leader restarts last, and if it does not come back the script says how to go back" {
     deploy
     patch_pods workingDir /

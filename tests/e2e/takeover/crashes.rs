@@ -27,13 +27,13 @@ fn a_lone_member_finishes_after_a_kill_at_any_step() {
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl, and strace"]
+#[ignore = "needs some minutes, etcd and etcdctl, and strace"]
 fn the_source_finishes_after_a_kill_at_any_step() {
     kill_at_each_step::<3>("", |source| source);
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl, and strace"]
+#[ignore = "needs some minutes, etcd and etcdctl, and strace"]
 fn another_member_finishes_after_a_kill_at_any_step() {
     kill_at_each_step::<3>("", |source| (source + 1) % 3);
 }

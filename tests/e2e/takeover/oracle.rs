@@ -45,7 +45,7 @@ fn one_member_has_what_etcd_recovers() {
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl"]
+#[ignore = "needs some minutes, etcd and etcdctl"]
 fn three_members_have_what_etcd_recovers() {
     compare_repeatedly::<3>("three_members_have_what_etcd_recovers");
 }

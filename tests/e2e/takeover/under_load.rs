@@ -33,7 +33,7 @@ enum Situation {
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl"]
+#[ignore = "needs some minutes, etcd and etcdctl"]
 fn one_member_loses_nothing_after_sigterm() {
     take_over_repeatedly::<1>("one_member_loses_nothing_after_sigterm", Signal::TERM);
 }
@@ -45,13 +45,13 @@ fn one_member_loses_nothing_after_sigkill() {
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl"]
+#[ignore = "needs some minutes, etcd and etcdctl"]
 fn three_members_lose_nothing_after_sigterm() {
     take_over_repeatedly::<3>("three_members_lose_nothing_after_sigterm", Signal::TERM);
 }
 
 #[test]
-#[ignore = "needs etcd and etcdctl"]
+#[ignore = "needs some minutes, etcd and etcdctl"]
 fn three_members_lose_nothing_after_sigkill() {
     take_over_repeatedly::<3>("three_members_lose_nothing_after_sigkill", Signal::KILL);
 }
