@@ -1,13 +1,13 @@
 //! Says what the controller would do with a file, without changing anything.
 
-use paxosd_core::rollout::{Action, Controller, Outcome, Situation};
 use serde_json::json;
 
 use super::api::{Api, ConnectError};
 use super::explain::describe_reuse;
 use super::round::Round;
+use crate::accepted::listing_of;
 use crate::edit::{Edit, NodeChange};
-use crate::{CONFIG_MAP, Clock, FILE_KEY, SAFE_ACCEPTORS_MIN, join};
+use crate::{CONFIG_MAP, FILE_KEY, SAFE_ACCEPTORS_MIN, join};
 
 /// Why there is no list of steps.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +15,7 @@ pub enum PreviewError {
     /// This process does not run in the controller's pod.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The objects cannot be read.
+    /// The objects cannot be read, or there is no accepted file.
     #[error("{0}")]
     Unavailable(String),
     /// The file has these mistakes.
@@ -40,15 +40,20 @@ pub(super) async fn preview_with(api: &Api, file: &str) -> Result<String, Previe
     let config = round.edited.as_ref().map_err(|errors| {
         PreviewError::Rejected(join(errors.iter().map(ToString::to_string), "\n"))
     })?;
-    let situation = Situation { has_other_image: false, ..round.situation(false) };
-    let action = Controller::default().decide(Clock::start().now(), &situation, &round.observed());
-    if let Action::Report(Outcome::Reused(reuse)) = action {
-        return Err(PreviewError::Rejected(describe_reuse(&reuse, &round)));
-    }
-    let accepted = round.accepted.config(&round.env);
-    let edit = accepted.and_then(|old| Edit::between(&old, config).ok()).unwrap_or_default();
+    let situation = round.situation(false);
+    let (Some(ledger), Some(accepted)) = (situation.ledger, round.accepted.config(&round.env))
+    else {
+        let message = "the controller has not accepted a file yet, with which to compare this one";
+        return Err(PreviewError::Unavailable(message.to_owned()));
+    };
+    let deployed = round.objects.pods().map(|pod| pod.name.to_owned()).collect();
+    ledger
+        .admit(&listing_of(config), &deployed, &situation.claimed, situation.changes_settings)
+        .map_err(|reuse| PreviewError::Rejected(describe_reuse(&reuse, &round)))?;
+    let edit = Edit::between(&accepted, config)
+        .map_err(|errors| PreviewError::Rejected(errors.to_string()))?;
     let mut steps: Vec<String> = edit.settings.iter().map(|it| format!("set {it}")).collect();
-    for change in [NodeChange::Add, NodeChange::Restart, NodeChange::Remove] {
+    for change in [NodeChange::Add, NodeChange::Move, NodeChange::Restart, NodeChange::Remove] {
         let names = edit.names(change);
         steps.extend(
             (!names.is_empty()).then(|| format!("{} {}", change.as_str(), names.join(" "))),

@@ -38,6 +38,8 @@ pub(super) struct Report {
     heartbeat_s: u64,
     /// The leader's first confirmation of the members, for the next process of the controller.
     pub(super) confirmed: Option<Confirmed>,
+    /// Equals `file` if that file has been applied, and is empty otherwise.
+    pub(super) applied_file: String,
 }
 
 impl Report {
@@ -58,7 +60,12 @@ impl Report {
         };
         let heartbeat_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let version = round.file_version().to_owned();
-        Self { state, reason: shortened(reason), file, version, since, heartbeat_s, confirmed }
+        // A failure or a deleted claim changes the state, but does not undo the edit.
+        let was_applied = round.report.as_ref().is_some_and(|old| old.applied_file == file);
+        let is_applied = state == State::Applied || was_applied;
+        let applied_file = if is_applied { file.clone() } else { String::new() };
+        let reason = shortened(reason);
+        Self { state, reason, file, version, since, heartbeat_s, confirmed, applied_file }
     }
 
     pub(super) fn parse(config_map: &Value) -> Option<Self> {
@@ -67,6 +74,7 @@ impl Report {
             state: State::ALL.into_iter().find(|state| state.word() == text("/data/state"))?,
             reason: text("/data/reason").to_owned(),
             file: text("/data/file").to_owned(),
+            applied_file: text("/data/applied_file").to_owned(),
             version: text("/data/version").to_owned(),
             since: text("/data/since").to_owned(),
             heartbeat_s: text("/data/heartbeat").parse().ok()?,
@@ -120,6 +128,7 @@ impl Report {
                 "state": self.state.word(),
                 "reason": self.reason,
                 "file": self.file,
+                "applied_file": self.applied_file,
                 "version": self.version,
                 "result": format!("{} {}", self.version, self.state.word()),
                 "since": self.since,

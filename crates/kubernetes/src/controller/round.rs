@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::OWN_POD;
 use super::api::{Api, ApiError, Kind};
-use super::report::{Report, State};
+use super::report::Report;
 use super::review::{RESTART_FIRST, review};
 use crate::accepted::{ACCEPTED, Accepted, digest_of, listing_of};
 use crate::edit::{Edit, NodeChange};
@@ -122,8 +122,7 @@ impl Round {
     }
 
     pub(super) fn situation(&self, is_paused: bool) -> Situation {
-        let is_applied =
-            |report: &Report| report.state == State::Applied && report.file == self.file_digest();
+        let is_applied = |report: &Report| report.applied_file == self.file_digest();
         let mut claimed = self.objects.claimed_nodes();
         claimed.retain(|name| !self.has_unused_claim(name));
         Situation {

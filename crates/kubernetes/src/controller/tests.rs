@@ -157,6 +157,8 @@ async fn a_lasting_failure_to_read_is_reported_until_it_ends() {
     let began = Instant::now();
     reaches(&fake, "waiting", "The controller cannot list the pods: etcd is down.").await;
     assert!(began.elapsed() >= super::FAILURE_PATIENCE);
+    // The edit stays applied, although a node has gone down meanwhile.
+    fake.lock().change("deployments", "client2", &["spec", "replicas"], 0.into());
     fake.lock().failing.clear();
     reaches(&fake, "applied", "").await;
 }
@@ -176,6 +178,8 @@ async fn the_pods_of_other_programs_get_no_annotation() {
 
 #[tokio::test(start_paused = true)]
 async fn a_preview_lists_the_steps_or_the_mistakes_and_writes_nothing() {
+    let early = preview_with(&Fake::new().api(), &shipped_file()).await;
+    assert!(matches!(early, Err(PreviewError::Unavailable(_))), "{early:?}");
     let fake = started().await;
     fake.lock().edit(&with_learner3_for_learner1());
     reaches(&fake, "applied", "").await;
