@@ -28,11 +28,13 @@ pub(super) fn mark_members(nodes: &mut Vec<QueriedNode>) {
 /// lists them. Gossip takes a while to declare such a node dead.
 pub(super) fn drop_departed(nodes: &mut Vec<QueriedNode>, unlisted: &BTreeSet<NodeId>) {
     let Some(newest) = state_with_newest_epoch(nodes) else { return };
-    let Some(mut members) = member_learner_ids(newest, nodes) else { return };
-    members.extend(&newest.voters);
+    let Some(mut needed) = member_learner_ids(newest, nodes) else { return };
+    needed.extend(&newest.voters);
+    // A proposer that the file no longer lists may still lead.
+    needed.extend(nodes.iter().filter_map(|node| node.state()?.current_leader));
     nodes.retain(|node| {
         let id = node.target.id;
-        !node.is_unreachable() || !unlisted.contains(&id) || members.contains(&id.get().into())
+        !node.is_unreachable() || !unlisted.contains(&id) || needed.contains(&id.get().into())
     });
 }
 
@@ -161,12 +163,12 @@ mod tests {
 
     #[test]
     fn a_silent_node_has_left_only_if_neither_the_file_nor_the_epoch_lists_it() {
-        let state = r#"{"epoch_number":2,"voters":[4,5,6],"counted_learners":[7]}"#;
+        let state = r#"{"voters":[4,5,6],"counted_learners":[7],"current_leader":2}"#;
         let mut nodes = with(healthy(), "proposer1", |node| node.result = Ok(report(state)));
-        for silent in ["acceptor1", "learner1", "learner2", "client1"] {
+        for silent in ["proposer2", "acceptor1", "learner1", "learner2", "client1"] {
             nodes = with(nodes, silent, |node| node.result = Err(QueryFailure::Down));
         }
-        let unlisted = [4, 7, 8, 10].map(|id| NodeId::new(id).unwrap());
+        let unlisted = [2, 4, 7, 8, 10].map(|id| NodeId::new(id).unwrap());
         drop_departed(&mut nodes, &unlisted.into());
         assert_eq!(nodes.len(), 9);
         assert!(nodes.iter().all(|node| node.target.name != "learner2"));
