@@ -188,6 +188,11 @@ pub fn is_not_valid_yet(chain: &str) -> bool {
     })
 }
 
+/// Returns whether any certificate in the PEM text `authorities` is valid now.
+pub(super) fn is_any_valid(authorities: &str) -> bool {
+    parse_der(&decode_pem(authorities)).iter().any(|ca| ca.validity().is_valid())
+}
+
 /// Returns the first certificate of `chain`, its issuer, that one's issuer, and so on, as far as
 /// `chain` and `authorities` contain them.
 pub(super) fn issuer_path<'a, 'c>(

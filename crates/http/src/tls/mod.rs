@@ -407,6 +407,12 @@ impl Certificates {
         Some(format!("the {} has expired", expiry.position))
     }
 
+    /// Returns whether callers have their own CAs, and none of those is valid now.
+    #[must_use]
+    pub fn lacks_valid_ca_of_callers(&self) -> bool {
+        self.pem.client_authorities.as_ref().is_some_and(|all| !expiry::is_any_valid(all))
+    }
+
     /// Returns when each certificate of this node's chain, and each CA of callers, should be
     /// replaced.
     pub fn renewals(&self) -> &[Renewal] {

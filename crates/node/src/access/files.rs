@@ -174,6 +174,12 @@ impl TlsFiles {
         in_use: Option<&Certificates>,
         new: Certificates,
     ) -> Result<Option<Arc<Certificates>>, String> {
+        if let Some(file) = &self.client_authorities
+            && new.lacks_valid_ca_of_callers()
+            && in_use.is_some_and(|it| !it.lacks_valid_ca_of_callers())
+        {
+            return Err(file.error_message("no CA in it is valid now, and the one in use is"));
+        }
         match new.validity_fault() {
             Some(why) if in_use.is_some_and(|it| it.validity_fault().is_none()) => {
                 Err(self.chain.error_message(&format!("{why}, and the one in use is valid")))
