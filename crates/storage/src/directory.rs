@@ -3,8 +3,8 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustix::system::uname;
 
 use super::checkpoint::CheckpointDraft;
 use super::direct::WriteMode;
-use super::durable::sync_directory;
+use super::durable::{deny_other_users, sync_directory};
 use super::identity::{new_storage_id, read_identity, recover_storage_id, write_identity};
 use super::restore::check_no_unfinished_restore;
 use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};
@@ -92,9 +92,8 @@ impl Directory {
         fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed())?;
         // Values and keys may be secrets, and a directory that existed before may have files that
-        // everybody can read. This fails for a mount point that belongs to another user.
-        let mode = path.metadata().map_err(failed())?.permissions().mode();
-        fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007)).ok();
+        // everybody can read.
+        deny_other_users(path);
         let lock = Arc::new(lock_exclusive(path)?);
         // An acceptor with a damaged journal switches to a replacement ("standby") identity. A
         // crash during that switch can leave no identity file, so finish the switch before reading

@@ -10,7 +10,7 @@ use std::io::ErrorKind::{InvalidInput, PermissionDenied, ResourceBusy, Unsupport
 use std::io::{self, Write as _};
 use std::iter::successors;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
@@ -244,12 +244,21 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     new.finish()
 }
 
+/// Takes all permissions for `path` from the users outside its group. Does nothing if `path` is
+/// missing, or belongs to another user, as a mount point may.
+pub fn deny_other_users(path: &Path) {
+    if let Ok(metadata) = path.metadata() {
+        fs::set_permissions(path, fs::Permissions::from_mode(metadata.mode() & !0o007)).ok();
+    }
+}
+
 /// Keeps the secrets in and below `dir` out of Git, unless `dir` has its own rules.
 ///
 /// # Errors
 /// When the disk fails or is full.
 pub fn ignore_secrets_in_git(dir: &Path) -> io::Result<()> {
-    const RULES: &str = "# Secrets of paxosd.\n*.key\n*.proof\n*.tickets\n*.token\ntoken\n";
+    const RULES: &str =
+        "# Secrets of paxosd.\n*.key\n*-key.pem\n*.proof\n*.tickets\n*.token\ntoken\n";
     let file = dir.join(".gitignore");
     if file.exists() { Ok(()) } else { replace_private(&file, RULES.as_bytes()) }
 }

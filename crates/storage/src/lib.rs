@@ -51,7 +51,8 @@ mod value_files;
 pub use checkpoint::read_checkpoint;
 pub use directory::Directory;
 pub use durable::{
-    Replacement, TemporaryName, directory_of, ignore_secrets_in_git, replace_file, replace_private,
+    Replacement, TemporaryName, deny_other_users, directory_of, ignore_secrets_in_git,
+    replace_file, replace_private,
 };
 pub use error::DiskError;
 pub use error::is_full;

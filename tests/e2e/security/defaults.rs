@@ -33,10 +33,24 @@ fn data_is_private_also_in_a_directory_that_existed_before() {
 }
 
 #[test]
+fn a_start_closes_a_directory_with_keys_that_was_opened_to_everybody() {
+    let mut site = Site::new();
+    let [member] = Member::all(&mut site, "m", "http");
+    let dir = site.path("m1.etcd");
+    fs::create_dir(&dir).unwrap();
+    fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
+    member.start(&mut site, "");
+    member.serving(&site);
+    assert_eq!(dir.metadata().unwrap().mode() & 0o007, 0);
+}
+
+#[test]
 fn git_takes_no_key_and_no_token() {
     let mut site = Site::new();
     let [member] = Member::all(&mut site, "m", "http");
-    member.start(&mut site, "");
+    let url = format!("https://127.0.0.1:{}", member.port);
+    let flags = format!("--auto-tls --listen-client-urls {url} --advertise-client-urls {url}");
+    member.start(&mut site, &flags);
     site.wait("it has its secrets", || site.path("m1.etcd/member.proof").exists());
     let dir = site.path("");
     let run = |program: &str, line: &str| {
@@ -47,10 +61,12 @@ fn git_takes_no_key_and_no_token() {
     run("git", "init --quiet");
     run(env!("CARGO_BIN_EXE_paxosd"), "init 127.0.0.11");
     run(env!("CARGO_BIN_EXE_paxosd"), "certs tls --config paxosd-cluster/admin/cluster.yaml");
+    run(env!("CARGO_BIN_EXE_paxosd"), "init --restore --drill 127.0.0.21");
     site.running.clear();
+    assert!(site.path("m1.etcd/auto-key.pem").exists());
     let added = run("git", "add --all --dry-run");
     assert!(added.contains("'tls/ca.crt'") && added.contains("machine1/cluster.yaml"), "{added}");
-    for secret in [".key'", "/token'", ".proof'", ".tickets'"] {
+    for secret in [".key'", "key.pem'", "/token'", ".proof'", ".tickets'"] {
         assert!(!added.contains(secret), "{added}");
     }
 }
@@ -67,6 +83,12 @@ fn an_expired_certificate_replaces_no_valid_one_and_the_ca_of_callers_is_watched
     write_config(&cluster.config, &cluster.config_file());
     cluster.start_node("client1");
     cluster.wait_logged("client1", "CA certificate \"CN=root\" of this node has expired");
+
+    write_chain(&cluster, &callers, [900, 900, 300]);
+    cluster.wait_logged("client1", "are valid now");
+    write_chain(&cluster, &callers, [-1, 900, 300]);
+    cluster.wait_logged("client1", "no CA in it is valid now");
+    write_chain(&cluster, &callers, [900, 900, 300]);
 
     write_chain(&cluster, &dir, [900, 900, -1]);
     cluster.wait_logged("client1", "the certificate has expired, and the one in use is valid");

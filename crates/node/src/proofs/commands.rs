@@ -12,7 +12,7 @@ use paxosd_config::{Config, NodeConfig};
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 use paxosd_http::access::{Evidence, NodeClaim, Proof};
-use paxosd_storage::{directory_of, ignore_secrets_in_git, replace_private};
+use paxosd_storage::{deny_other_users, directory_of, ignore_secrets_in_git, replace_private};
 use tracing::warn;
 
 use super::locations::{Location, configured_locations};
@@ -66,6 +66,8 @@ pub fn command_proof_file(config: &Config) -> Option<PathBuf> {
 pub(crate) fn load_command_proof(shared: &Shared) {
     let config = shared.config();
     let Some(file) = command_proof_file(&config) else { return };
+    // A copy of the directory may have wider permissions. With etcd's flags, it also has the keys.
+    deny_other_users(if config.has_derived_node_key() { directory_of(&file) } else { &file });
     let is_on_this_host = |claim: &NodeClaim| {
         claim.node == shared.me.id
             || config.node(claim.node).is_some_and(|node| node.host == shared.me.host)

@@ -17,7 +17,7 @@ use paxosd_core::types::Role;
 use paxosd_core::types::machines::Machine;
 use paxosd_http::access::{Evidence, NodeClaim, Proof, Prover};
 use paxosd_http::{Address, Problem};
-use paxosd_storage::replace_private;
+use paxosd_storage::{deny_other_users, replace_private};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::debug;
@@ -153,6 +153,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
 
 /// Sleeps while every other machine has received this machine's book as it is now.
 async fn keep_tickets(shared: &Shared, owner: u64, file: PathBuf) -> Option<()> {
+    deny_other_users(&file);
     let books = &shared.neighbours.verifier.tickets;
     let mut configs = shared.config_changes();
     let mut tables = shared.member_table.subscribe();

@@ -117,3 +117,20 @@ fn set_validity(params: &mut CertificateParams, ends: SystemTime) {
 pub(super) fn certificate_error(error: &rcgen::Error) -> Failure {
     Failure::new(Exit::Error, format!("cannot make a certificate: {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_ends_with_its_ca() {
+        let dir = tempfile::tempdir().unwrap();
+        let ends_s = 4_000_000_000;
+        let ends = UNIX_EPOCH + Duration::from_secs(ends_s);
+        let ca = Authority { ends, ..load_or_create_ca(dir.path(), "a").unwrap() };
+        issue_certificate(dir.path(), "node", CertificateParams::default(), None, &ca).unwrap();
+        let der = CertificateDer::from_pem_file(dir.path().join("node.crt")).unwrap();
+        let (_, certificate) = parse_x509_certificate(&der).unwrap();
+        assert_eq!(certificate.validity().not_after.timestamp().cast_unsigned(), ends_s);
+    }
+}

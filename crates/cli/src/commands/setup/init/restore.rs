@@ -110,6 +110,7 @@ fn copy_admin_dir_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
         create_private_dir(&copy.join(folder))?;
         copy_files(&dir.join(folder), &copy.join(folder)).map_err(failed)?;
     }
+    files::ignore_secrets_in_git(&copy)?;
     Ok(copy)
 }
 
