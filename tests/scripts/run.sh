@@ -29,7 +29,7 @@ PAXOSD_BIN=$("$root/tests/support/built.sh")
 export PAXOSD_BIN
 
 cd -- "$here"
-if [[ $* != *.bats ]]; then
+if [[ $* != *.bats* ]]; then
     printf '# left out, because it needs Docker: tests/scripts/run.sh containers.bats\n'
     shopt -s extglob
     files='!(containers).bats'
