@@ -46,10 +46,12 @@ teardown_suite() {
 
 # A PATH with all tools of this machine but those that lead to containers or open windows.
 bare_path() {
-    local dir
+    local dir dirs
     export BARE_PATH=$SUITE/path
     mkdir "$BARE_PATH"
-    for dir in ${PATH//:/ }; do
+    # Bats changes IFS when it filters by tags.
+    IFS=: read -ra dirs <<<"$PATH"
+    for dir in "${dirs[@]}"; do
         [[ ! -d $dir ]] || ln -sf -t "$BARE_PATH" "$dir"/* 2>/dev/null || true
     done
     (cd "$BARE_PATH" && rm -f -- kubectl minikube docker docker-compose wslview xdg-open)
