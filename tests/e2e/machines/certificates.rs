@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use paxosd::http::tls::pem::alternative_names;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384};
 
+use super::member::Member;
 use super::site::{Site, text};
 
 #[test]
@@ -89,6 +90,27 @@ fn why_check_and_the_metric_go_by_the_share_of_life_that_is_left() {
     fs::write(site.path("machine1/machine1.crt"), certificate(305, 60)).unwrap();
     site.wait_until("why", |why| why.contains("expires in 60 days") && why.contains("client1"));
     assert!(is_due(&site) && check(&site).contains("expires in 60 days"));
+}
+
+#[test]
+fn a_certificate_for_another_address_does_not_replace_that_of_the_client_port() {
+    let mut site = Site::new();
+    let key = KeyPair::generate().unwrap();
+    fs::write(site.path("client.key"), key.serialize_pem()).unwrap();
+    let issue = |site: &Site, host: &str| {
+        let params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        fs::write(site.path("client.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+    };
+    issue(&site, "127.0.0.1");
+    let [member] = Member::all(&mut site, "m", "http");
+    let url = format!("https://127.0.0.1:{}", member.port);
+    let tls = "--cert-file client.crt --key-file client.key";
+    member.start(&mut site, &format!("{tls} --listen-client-urls {url} --advertise-client-urls {url}"));
+    site.wait("m1 listens", || std::net::TcpStream::connect(("127.0.0.1", member.port)).is_ok());
+
+    issue(&site, "10.9.9.9");
+    let refusal = "the certificate is not valid for 127.0.0.1, and the one in use is valid";
+    site.wait("m1 refuses the file", || site.log("m1").contains(refusal));
 }
 
 #[test]

@@ -209,7 +209,9 @@ impl Certificate {
         self.ends.duration_since(SystemTime::now()).unwrap_or_default()
     }
 
-    fn is_valid_for(&self, host: &str) -> bool {
+    /// Returns whether a client accepts the certificate for `host`, apart from its CA and dates.
+    #[must_use]
+    pub fn is_valid_for(&self, host: &str) -> bool {
         let parsed = self.chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
         let both = parsed.zip(ServerName::try_from(host).ok());
         both.is_some_and(|(parsed, host)| verify_server_name(&parsed, &host).is_ok())

@@ -396,17 +396,6 @@ impl Certificates {
         self.renewals().iter().map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
-    /// Says why others cannot use this node's chain right now, if its dates are the reason.
-    #[must_use]
-    pub fn validity_fault(&self) -> Option<String> {
-        let (chain, _) = self.pem.own.as_ref()?;
-        if is_not_valid_yet(chain) {
-            return Some("the certificate is not valid yet".to_owned());
-        }
-        let expiry = Expiry::of(chain, &self.pem.authorities).filter(Expiry::is_over)?;
-        Some(format!("the {} has expired", expiry.position))
-    }
-
     /// Returns whether callers have their own CAs, and none of those is valid now.
     #[must_use]
     pub fn lacks_valid_ca_of_callers(&self) -> bool {

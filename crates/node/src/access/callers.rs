@@ -9,7 +9,7 @@ use paxosd_http::tls::Pem;
 use paxosd_http::tls::pem::Content;
 use paxosd_http::{Certificates, TlsMode};
 
-use super::files::{NamedFile, TlsFiles};
+use super::files::{NamedFile, TlsFiles, advertised_hosts};
 
 /// Returns the TLS files of the separate port for callers, or `None` if `node` serves no such port
 /// with TLS.
@@ -47,5 +47,5 @@ pub(super) fn read_certificates(
     }
     let read = Certificates::read_for_callers(pem.clone(), &config.tls.cipher_suites);
     let read = read.map_err(|error| files.explain_tls_error(&pem, &error))?;
-    files.check_replacement(known.as_deref(), read)
+    files.check_replacement(known.as_deref(), read, &advertised_hosts(config, node))
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use paxosd_config::{Config, Encoding, NodeConfig};
 use paxosd_http::access::{NodeKeys, SecretsError, Tokens, UnlistedPermissions, Users};
 use paxosd_http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
-use paxosd_http::tls::{AllowedPeers, ListedNode, NODE_MARK, Pem, TlsError};
+use paxosd_http::tls::{
+    AllowedPeers, Expiry, ListedNode, NODE_MARK, Pem, Position, TlsError, is_not_valid_yet,
+};
 use paxosd_http::{Certificates, Guard, TlsMode};
 
 use super::{Credentials, callers};
@@ -167,25 +169,47 @@ impl TlsFiles {
         Ok(Pem { mode, authorities: self.authorities.text()?, client_authorities, own })
     }
 
-    /// Returns the `new` certificates, unless they would replace valid ones by some that have
-    /// expired or are not valid yet.
+    /// Returns the `new` certificates, unless they fail a check that those `in_use` pass. Callers
+    /// expect the names `hosts`.
     pub(super) fn check_replacement(
         &self,
         in_use: Option<&Certificates>,
         new: Certificates,
+        hosts: &[String],
     ) -> Result<Option<Arc<Certificates>>, String> {
-        if let Some(file) = &self.client_authorities
-            && new.lacks_valid_ca_of_callers()
-            && in_use.is_some_and(|it| !it.lacks_valid_ca_of_callers())
-        {
-            return Err(file.error_message("no CA in it is valid now, and the one in use is"));
+        let old_faults = in_use.map_or_default(|in_use| self.faults(in_use, hosts));
+        let mut pairs = self.faults(&new, hosts).into_iter().zip(old_faults);
+        match pairs.find_map(|(new, old)| new.filter(|_| old.is_none())) {
+            Some(fault) => Err(format!("{fault}, and the one in use is valid")),
+            None => Ok(Some(Arc::new(new))),
         }
-        match new.validity_fault() {
-            Some(why) if in_use.is_some_and(|it| it.validity_fault().is_none()) => {
-                Err(self.chain.error_message(&format!("{why}, and the one in use is valid")))
+    }
+
+    /// Returns the result of each check that a connection makes beyond the files' format: of the
+    /// callers' CA, of the dates in the chain, and of each name in `hosts`.
+    fn faults(&self, certificates: &Certificates, hosts: &[String]) -> Vec<Option<String>> {
+        let Pem { own, authorities, .. } = certificates.pem();
+        let chain = own.as_ref().map_or("", |(chain, _)| chain);
+        let callers_ca =
+            self.client_authorities.as_ref().filter(|_| certificates.lacks_valid_ca_of_callers());
+        let dates = match Expiry::of(chain, authorities).filter(Expiry::is_over) {
+            Some(Expiry { position, .. }) => {
+                Some(self.file_of(&position).error_message(&format!("the {position} has expired")))
             }
-            Some(_) | None => Ok(Some(Arc::new(new))),
-        }
+            None => is_not_valid_yet(chain)
+                .then(|| self.chain.error_message("the certificate is not valid yet")),
+        };
+        let names = hosts.iter().map(|host| {
+            let why = format!("the certificate is not valid for {host}");
+            (!certificates.own()?.is_valid_for(host)).then(|| self.chain.error_message(&why))
+        });
+        let callers_ca = callers_ca.map(|file| file.error_message("no CA in it is valid now"));
+        [callers_ca, dates].into_iter().chain(names).collect()
+    }
+
+    /// Returns the file that has the certificate at `position`.
+    pub(super) const fn file_of(&self, position: &Position) -> &NamedFile {
+        if matches!(position, Position::Ca(_)) { &self.authorities } else { &self.chain }
     }
 
     /// Turns `error`, with which the TLS library rejected `pem`, into a message that names the
@@ -369,7 +393,14 @@ pub(super) fn read_node_certificates(
     }
     let certificates = parse_and_check(config, node, pem.clone())
         .map_err(|error| files.explain_tls_error(&pem, &error))?;
-    files.check_replacement(known.as_deref(), certificates)
+    let hosts = node.filter(|_| !config.callers.separate).map(|it| advertised_hosts(config, it));
+    files.check_replacement(known.as_deref(), certificates, &hosts.unwrap_or_default())
+}
+
+/// Returns the hosts of the URLs that the machine of `node` advertises to callers.
+pub(super) fn advertised_hosts(config: &Config, node: &NodeConfig) -> Vec<String> {
+    let urls = config.machine_of(&node.name).map_or_default(|it| config.client_urls(it));
+    urls.into_iter().map(|url| url.host).collect()
 }
 
 /// Parses `pem`, and checks that its certificate is valid for `node`.

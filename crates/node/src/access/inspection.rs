@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_http::access::{NodeKeys, SecretsError, Tokens};
 use paxosd_http::tls::pem::{alternative_names, chain_fault};
-use paxosd_http::tls::{Position, Renewal, is_not_valid_yet};
+use paxosd_http::tls::{Renewal, is_not_valid_yet};
 
 use super::files::{NamedFile, ReadError, TlsFiles, read_node_certificates};
 use super::{NOT_VALID_YET_WARNING, callers, expiry_warning};
@@ -74,8 +74,7 @@ impl Inspection {
         }
         if let Some(expiry) = Renewal::due(&Renewal::all(&chain, &authorities.unwrap_or_default()))
         {
-            let is_ca = matches!(expiry.position, Position::Ca(_));
-            let file = if is_ca { &files.authorities } else { &files.chain };
+            let file = files.file_of(&expiry.position);
             let list = if expiry.is_over() { &mut self.errors } else { &mut self.warnings };
             push_unique(list, file.error_message(&expiry_warning(expiry)));
         }
