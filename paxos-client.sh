@@ -125,13 +125,8 @@ read_values() {
 
 responses() {
     local answer index value learned_at learner code=0
-    local ask=(at "$client" get "$client" /get-responses --pick /responses)
-    answer=$("${ask[@]}" --fields index,value,learned_at,learner_id </dev/null 2>"$errors") ||
-        code=$?
-    if ((code == unknown_option)); then
-        code=0
-        answer=$("${ask[@]}" </dev/null 2>"$errors" | fields_of_responses) || code=$?
-    fi
+    answer=$(at "$client" get "$client" /get-responses --pick /responses \
+        --fields index,value,learned_at,learner_id </dev/null 2>"$errors") || code=$?
     if ((code != 0)); then
         explain not_asked "$client"
         return "$code"

@@ -1,9 +1,6 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
 # Asks for the state of all nodes with one `paxosd status -o lines`, and shows it.
 
-# shellcheck source=scripts/lib/older.sh
-source "$root/scripts/lib/older.sh"
-
 declare -a nodes=() missing=()
 declare -A role_of=() api_of=() monitor_of=() state_of=() reason_of=() slot_of=() trimmed_of=()
 declare -A index_of=() in_flight_of=() well_of=() name_of=()
@@ -11,10 +8,9 @@ declare -A index_of=() in_flight_of=() well_of=() name_of=()
 # survey: asks the cluster, and sets the variables above, `leader`, `quorum_need`, `quorum_have` and
 # `missing`. Fails if no node can be asked.
 survey() {
-    local code=0 name
+    local name
     local -a fields
-    anywhere status -o lines || code=$?
-    ((code != unknown_option)) || status_of_older
+    anywhere status -o lines || true
     nodes=()
     leader='' missing=()
     quorum_need=0 quorum_have=0

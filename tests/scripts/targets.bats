@@ -46,28 +46,6 @@ on_target() { export PAXOS_TARGET=$1; }
     no_calls '(-n|namespace) paxos'
 }
 
-@test "pods that are not upgraded yet show the same" {
-    on_target k8s
-    "$ROOT/paxos-client.sh" -c client1 write $'a\t"b","learned_at":"c"'
-    node kill acceptor3
-    # shellcheck disable=SC2016 # eval expands it.
-    until_true 30 eval '"$ROOT/paxos-client.sh" status | grep -E "^acceptor3 +acceptor +down"'
-    # Slots and indices may move between two calls, so their columns are left out.
-    show() {
-        "$ROOT/paxos-client.sh" -c client1 responses
-        "$ROOT/paxos-client.sh" status | sed -E 's/( +([0-9]+|-)){2} +http/ http/'
-    }
-    local new older
-    new=$(show)
-    no_calls 'status -o json'
-    touch "$STANDIN/older"
-    older=$(show)
-    all_well
-    calls 'status -o json'
-    [[ $new == *'"a\t\"b\",\"learned_at\":\"c\""'* && $new == *'2 of 3 acceptors'* ]]
-    diff <(printf '%s\n' "$new") <(printf '%s\n' "$older")
-}
-
 @test "no node is special: each may be the one that is gone" {
     on_target k8s
     local gone
