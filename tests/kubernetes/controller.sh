@@ -7,9 +7,10 @@ set -euo pipefail
 
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
+# shellcheck source=tests/kubernetes/editing.bash
+source "$KUBERNETES/editing.bash"
 
 release=0ac8c190
-pages=(docs/operate/controller.md)
 # Set once the cluster has TLS and tokens.
 token=
 
@@ -18,38 +19,6 @@ call() {
     local options=(--silent --show-error --noproxy '*' --max-time 30 --connect-to "::$1")
     [[ -z $token ]] || options+=(--cacert tls/ca.crt --header "Authorization: Bearer $token")
     curl "${options[@]}" "http${token:+s}://localhost$2" "${@:3}"
-}
-
-report() { kubectl get configmap paxos-controller -n paxos -o "jsonpath=$1"; }
-
-# line NAME ID: the line of a new node, as a command of sed that adds it.
-line() {
-    printf '/^ *nodes:$/a\\      - {name: %s, id: %s, role: %s, host: %s, api_port: %s, %s}' \
-        "$1" "$2" "${1%%[0-9]*}" "$1" "$((7000 + $2))" 'monitor_port: 8000'
-}
-
-# without NAME...: a command of sed that deletes their lines.
-without() { local IFS='|' && printf '/- \\{name: (%s),/d' "$*"; }
-
-# edit COMMAND...: edits the ConfigMap as the manual shows, with these commands of sed as the editor.
-edit() {
-    earlier_file=$(report '{.data.file}')
-    printf '%s\n' "$@" >edit.sed
-    say "$(<edit.sed)"
-    KUBE_EDITOR='sed -E -i -f edit.sed' shown 'kubectl edit configmap paxos-config -n paxos' >/dev/null
-    expect 'configmap/paxos-config edited'
-}
-
-# reaches STATE [TEXT]: the report on the last edit gets this state, and a reason with this text.
-reaches() {
-    local deadline=$((SECONDS + 400))
-    until output=$(report '{.data.file} {.data.state}: {.data.reason}' 2>&1) &&
-        [[ $output != "${earlier_file:-none} "* && $output == *" $1: "*"${2-}"* ]]; do
-        ((SECONDS < deadline)) || fail "the state is not \"$1\" with \"${2-}\", but: $output"
-        sleep 0.5
-    done
-    earlier_file=
-    say "$output"
 }
 
 # has_nodes NAME...: exactly these have a Deployment and a Service, are healthy, and are the members.
@@ -247,7 +216,7 @@ bring_back_and_lose_a_node() {
     pod=$(kubectl get pods -n paxos -l app=learner3 -o name)
     kubectl delete pvc learner3-data -n paxos --wait=false
     reaches waiting 'learner3-data are being deleted'
-    soon learner3-data bash -c "$(declare -f paxosd_in); paxosd_in client2 why || true"
+    soon learner3-data why
     ! output=$(./cleanup-paxos-k8s.sh --keep-data --yes 2>&1) || fail "the cleanup has run: $output"
     expect 'pods end: learner3-data'
     edit "$(without learner3)"
