@@ -9,55 +9,21 @@ sources=(Dockerfile Cargo.{toml,lock} LICENSE src scripts/{notices.py,optimize.s
 build_gib=4
 is_built=
 needs_delivery=
-# The image that each Deployment was seen to run with, and its sources, as we noted at it.
-declare -A image_of=() source_of=()
-# The Deployments of the manifests that exist, and are not left out.
-declare -a existing=()
 
-# look_at_images: what we noted. No image has an empty name, so one that was never noted differs.
-look_at_images() {
-    local listing name image source
-    local fields='{range .items[*]}{.metadata.name} {.metadata.annotations.paxosd-image}'
-    fields+=' {.metadata.annotations.paxosd-source}{"\n"}{end}'
-    listing=$(kubectl get deployments -n "$namespace" --request-timeout=10s \
-        -o "jsonpath=$fields" 2>"$errors") || return 1
-    while read -r name image source; do
-        [[ -z $name ]] || image_of[$name]=$image source_of[$name]=$source
-    done <<<"$listing"
-}
-
-# note_image NAME: it runs with the image that was built. Once is enough.
-note_image() {
-    [[ ${image_of[$1]-} != "$image_id" || ${source_of[$1]-} != "$source_id" ]] || return 0
-    image_of[$1]=$image_id source_of[$1]=$source_id
-    kubectl annotate -n "$namespace" "deployment/$1" "paxosd-image=$image_id" \
-        "paxosd-source=$source_id" --overwrite >/dev/null
-}
-
-# forget_image NAME: if it does not come back, no later run may think that it has the old image.
-forget_image() {
-    kubectl annotate -n "$namespace" "deployment/$1" paxosd-image=unknown paxosd-source=unknown \
-        --overwrite >/dev/null
-}
-
-# nodes_with_other_image NAME...: prints those that were not seen to run the image `image_id`.
-nodes_with_other_image() {
-    local name
-    for name in "$@"; do [[ ${image_of[$name]-} == "$image_id" ]] || printf '%s\n' "$name"; done
-}
-
-print_image_id() { printf '%s' "$image_id"; }
-
-# examine_image NAME...: these nodes exist. Sets `image_id` as far as it is known without a build.
-# Other sources must not replace a version in a registry unasked.
+# examine_image IMAGE_ID SOURCE_ID: all nodes run this image; both are empty if there is none. Sets
+# `image_id` as far as it is known without a build. Other sources must not replace a version in a
+# registry unasked.
 examine_image() {
-    existing=("$@")
-    if ! look_at_pods || ! look_at_images; then fail 3 kubernetes_silent "$(last_error)"; fi
+    running_image=$1 running_source=$2
     if recalls_image && [[ -z ${given[tag]-} && $tag != latest ]] && ! runs_these_sources; then
         fail 4 name_a_tag "$reference"
     fi
     runs_these_sources || find_image || image_id=unbuilt
 }
+
+print_image_id() { printf '%s' "$image_id"; }
+
+print_source_id() { printf '%s' "$source_id"; }
 
 # find_sources TEST...: applies these tests of `find` to the sources that exist.
 find_sources() (
@@ -133,15 +99,7 @@ load_into_minikube() {
 }
 
 # runs_these_sources: all nodes that exist run one image of them. Sets `image_id` to that.
-runs_these_sources() {
-    local name first=
-    for name in "${existing[@]}"; do
-        first=${first:-$name}
-        is_current "${source_of[$name]-}" && [[ ${image_of[$name]} == "${image_of[$first]}" &&
-            ${waits_of[$name]-} != *Image* ]] || return 1
-    done
-    [[ -n $first ]] && image_id=${image_of[$first]} source_id=${source_of[$first]}
-}
+runs_these_sources() { is_current "$running_source" && image_id=$running_image source_id=$running_source; }
 
 # prepare_image: builds the image, unless the nodes run it already. The cluster does not change.
 prepare_image() {
@@ -157,10 +115,7 @@ prepare_image() {
 deliver_image() {
     [[ -n $needs_delivery ]] || return 0
     # From here on, the tag may name another image than the nodes run.
-    if ((${#source_of[@]} > 0)); then
-        kubectl annotate -n "$namespace" deployments -l role paxosd-source- >/dev/null
-        source_of=()
-    fi
+    kubectl annotate -n "$namespace" deployments -l role paxosd-source- >/dev/null
     if [[ -n $registry ]]; then
         say pushing "$reference"
         docker push "$reference"

@@ -250,12 +250,12 @@ message plan_away '  wait for: %s
     not ready, or not reached by the leader; --without leaves out a lost node' \
     '  esperar por: %s
     não está pronto, ou o líder não o alcança; --without ignora um nó perdido'
-message reason_image 'the image is new' 'a imagem é nova'
-message reason_pod 'the pod changes: %s' 'o pod muda: %s'
-message reason_settings 'these settings need it: %s' 'estes parâmetros exigem isso: %s'
-message reason_stuck 'it is not ready, and gets a new file' \
-    'não está pronto, e recebe um arquivo novo'
-message reason_earlier 'an earlier edit waits for it' 'uma edição anterior espera por isso'
+message reason_image '    the image is new' '    a imagem é nova'
+message reason_pod '    the pod changes: %s' '    o pod muda: %s'
+message reason_settings '    these settings need it: %s' '    estes parâmetros exigem isso: %s'
+message reason_stuck '    it is not ready, and gets a new file' \
+    '    não está pronto, e recebe um arquivo novo'
+message reason_earlier '    an earlier edit waits for it' '    uma edição anterior espera por isso'
 message dry_run_ends '
 This was a dry run. The cluster and the files are unchanged.' \
     '
@@ -395,10 +395,7 @@ message no_certificate 'the new node %s needs its certificate in the Secret %s; 
     'o novo nó %s precisa do seu certificado no Secret %s; veja docs/operate/kubernetes.md, "Certificates for new nodes"'
 message few_acceptors 'fewer than three acceptors stay: if one fails, nothing can be written' \
     'restam menos de três acceptors: se um falhar, nada poderá ser escrito'
-message foreign_host 'no Service has the name %s; write host: %s' \
-    'nenhum Service tem o nome %s; escreva host: %s'
-message file_not_in_pods '%s: the pods have no file %s; see docs/operate/kubernetes.md, "TLS and tokens"' \
-    '%s: os pods não têm o arquivo %s; veja docs/operate/kubernetes.md, "TLS and tokens"'
+message not_in_pods 'this file cannot work in the pods: %s' 'este arquivo não funciona nos pods: %s'
 message move_alone 'change the address of %s in one run, and add or remove nodes in another' \
     'mude o endereço de %s em uma execução, e adicione ou remova nós em outra'
 message settings_alone 'these settings need a restart first: change them in one run, and nodes or their ports in another' \

@@ -4,10 +4,8 @@
 
 # The process of `paxosd deploy-steps`, once it has started.
 planner_process=
-# The process that renews the Lease, while this script holds it.
-lease_keeper=
-# A third of the duration of the Lease.
-lease_renewal_s=10
+# The process that renews the Lease while this script holds it, and the patch that releases it.
+lease_keeper='' lease_release=''
 
 # serve_steps OPTION...: returns when the deployment is done. If it fails, a request ends the script.
 serve_steps() {
@@ -88,13 +86,6 @@ apply_documents() { kubectl apply -f - | sed '/ unchanged$/d'; }
 
 controller_manifests() { cat -- "$root/k8s/controller/controller.yaml"; }
 
-# fetching_command NAME: prints the command that replaces config/cluster.yaml with the file in this
-# ConfigMap.
-fetching_command() {
-    printf '%s' "kubectl get configmap $1 -n $namespace"
-    printf '%s' " -o 'jsonpath={.data.cluster\\.yaml}' >config/cluster.yaml"
-}
-
 list_abandoned_claims() {
     look_at_volumes
     abandoned_claims
@@ -120,26 +111,22 @@ advise_going_back() { advise go_back "$(safe "$earlier_options") $1"; }
 # lease_holder: the name under which this run holds the Lease.
 lease_holder() { printf 'deploy-paxos-k8s.sh on %s, process %s' "${HOSTNAME//[^[:alnum:].-]/}" "$$"; }
 
-# change_lease PATH VALUE: fails if this run no longer holds the Lease.
-change_lease() {
-    kubectl patch lease paxos-rollout -n "$namespace" --request-timeout=8s --type=json --patch "[
-        {\"op\": \"test\", \"path\": \"/spec/holderIdentity\", \"value\": \"$(lease_holder)\"},
-        {\"op\": \"replace\", \"path\": \"$1\", \"value\": \"$2\"}]" >/dev/null
+patch_lease() {
+    kubectl patch lease paxos-rollout -n "$namespace" --request-timeout=8s --type=json --patch "$1"
 }
 
-renew_lease() { change_lease /metadata/annotations/paxosd-follows "$SECONDS-$RANDOM"; }
-
-# keep_lease: renews the Lease for as long as this script runs.
+# keep_lease SECONDS RENEWAL RELEASE: repeats the first patch for as long as this script runs.
 keep_lease() {
+    lease_release=$3
     (
         exec {requests}<&- {replies}>&-
         trap 'stop_process "${sleeper-}"; exit' TERM
         while kill -0 "$$"; do
-            sleep "$lease_renewal_s" &
+            sleep "$1" &
             sleeper=$!
             wait "$sleeper" || true
             sleeper=
-            ! kill -0 "$$" || renew_lease || true
+            ! kill -0 "$$" || patch_lease "$2" || true
         done
     ) </dev/null >/dev/null 2>&1 3>&- &
     lease_keeper=$!
@@ -149,5 +136,5 @@ keep_lease() {
 release_lease() {
     [[ -n $lease_keeper ]] || return 0
     stop_process "$lease_keeper"
-    change_lease /spec/holderIdentity '' 2>/dev/null || true
+    patch_lease "$lease_release" >/dev/null 2>&1 || true
 }

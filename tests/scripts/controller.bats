@@ -8,7 +8,7 @@ load played
 
 setup() { play_pods; }
 
-CHANGE='^kubectl (apply -f|annotate|delete|rollout restart|create|replace)|^docker .*(push|load)'
+CHANGE='^kubectl (apply -f|annotate|delete|patch deployment|create|replace)|^docker .*(push|load)'
 
 # field KIND.NAME FILTER: a field of an object that the script has written as JSON.
 field() { sed 1d "$STANDIN/stored/$1" | jq -j "$2"; }
@@ -137,7 +137,7 @@ YAML
     start_deploy --at-once
     ends_with 0
     [[ $(calls "$CHANGE|^written" | sed -n 2p) == 'written Lease paxos-rollout' ]]
-    in_order '^docker build' 'written Lease' ' load$' 'rollout restart' 'written StatefulSet' \
+    in_order '^docker build' 'written Lease' ' load$' 'restarted' 'written StatefulSet' \
         'patch lease'
     [ -z "$(holder)" ]
     printf '^apply -f\n' >"$STANDIN/denied"
@@ -179,10 +179,10 @@ YAML
 @test "a lost Lease stops the run, and stays with its new holder" {
     deploy
     touch Cargo.lock
-    during '^rollout restart' 'hold_lease other'
+    during '^restarted' 'hold_lease other'
     run deploy
     [[ $status -eq 1 && $output == *'controller is no longer paused'* ]]
-    [ "$(calls 'rollout restart' | wc -l)" -eq 1 ]
+    [ "$(calls 'restarted' | wc -l)" -eq 1 ]
     [ "$(holder)" = other ]
 }
 
@@ -249,7 +249,7 @@ YAML
     printf '^replace\n' >"$STANDIN/denied"
     run deploy
     [ "$status" -eq 3 ]
-    calls 'delete .*deployment/acceptor3'
+    calls 'delete deployment acceptor3'
     rm "$STANDIN/denied"
     deploy
     field ConfigMap.paxos-accepted .data.nodes | grep -x 'acceptor3 6 acceptor removed'
@@ -281,7 +281,7 @@ YAML
     rm "$STANDIN/deleted_claims"
     touch Cargo.lock
     # shellcheck disable=SC2016 # The stand-in expands it.
-    during '^rollout restart' 'printf "learner1-data\nlearner2-data\n" >"$STANDIN/deleted_claims"'
+    during '^restarted' 'printf "learner1-data\nlearner2-data\n" >"$STANDIN/deleted_claims"'
     run deploy
     [[ $status -eq 4 && $output == *'are being deleted'* ]]
 }
@@ -301,10 +301,10 @@ YAML
     deploy
     touch Cargo.lock
     # shellcheck disable=SC2016 # The stand-in expands it.
-    during '^rollout restart' 'edit_setting "$STANDIN/running"'
+    during '^restarted' 'edit_setting "$STANDIN/running"'
     run deploy
     [[ $status -eq 4 && $output == *'edited the ConfigMap during this run'* ]]
-    [ "$(calls 'rollout restart' | wc -l)" -eq 1 ]
+    [ "$(calls 'restarted' | wc -l)" -eq 1 ]
     no_calls 'applied ConfigMap'
     [ -z "$(holder)" ]
 }

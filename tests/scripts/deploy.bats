@@ -43,7 +43,7 @@ cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
     [[ $output == *'… proposer1'*ContainerCreating* && $output == *'✓ proposer1'*ready* ]]
     [[ $output == *http://192.0.2.9:30601* && $output == *./run.sh* ]]
     no_calls '^docker push'
-    no_calls 'rollout'
+    no_calls restarted
 }
 
 @test "deploy leaves a Minikube alone that runs already" {
@@ -116,8 +116,8 @@ cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
     [ "$status" -eq 1 ]
     rm "$COPY/Cargo.lock" "$STANDIN/calls"
     run deploy --timeout 1
-    in_order ' load$' 'restart .*acceptor1'
-    no_calls 'restart .*acceptor2'
+    in_order ' load$' 'restarted acceptor1'
+    no_calls 'restarted acceptor2'
 }
 
 @test "an image for another CPU type is not built" {
@@ -187,8 +187,8 @@ applied() { grep -c '^kubectl apply -f' "$STANDIN/calls"; }
     run deploy --tag 7 --overlay minikube
     [ "$status" -eq 0 ]
     in_order 'applied Namespace' 'applied Service' 'applied Ingress' 'name proposer1' 'apply' \
-        'applied Deployment' 'name acceptor1' 'get deployments' 'annotate .*acceptor1' \
-        'applied Deployment' 'name acceptor2' 'get deployments' 'annotate .*acceptor2'
+        'applied Deployment' 'name acceptor1' 'get deployments' 'patch deployment acceptor1' \
+        'applied Deployment' 'name acceptor2' 'get deployments' 'patch deployment acceptor2'
     [ "$(grep -c 'image: paxos-node:7$' "$STANDIN/applied")" -eq 3 ]
     [ "$(applied)" -eq 4 ]
     no_calls 'gone'
@@ -205,8 +205,8 @@ in_staging() {
     in_staging acceptor1 acceptor2
     run deploy --tag 7 --timeout 5
     [ "$status" -eq 0 ]
-    in_order 'name acceptor1' 'get deployments.* -n staging' 'annotate -n staging .*acceptor1' \
-        '^kubectl apply' 'name acceptor2' 'annotate -n staging .*acceptor2'
+    in_order 'name acceptor1' 'get deployments.* -n staging' 'patch deployment acceptor1 .*-n staging' \
+        '^kubectl apply' 'name acceptor2' 'patch deployment acceptor2 .*-n staging'
     no_calls '-n paxos'
     [[ $output == *'export PAXOS_NAMESPACE=staging'* ]]
 }
@@ -282,7 +282,7 @@ in_staging() {
     [ "$(grep -c 'keeps its' <<<"$output")" -eq 1 ]
     [[ $output == *'learner1-data keeps its 4Gi, because Kubernetes cannot change it to 5Gi'* ]]
     [ "$(sizes)" = '4Gi 5Gi 5Gi' ]
-    calls 'annotate .*learner1'
+    calls 'patch deployment learner1'
     rm "$STANDIN/applied"
     touch "$STANDIN/expands"
     run deploy --tag 7
@@ -294,14 +294,25 @@ in_staging() {
     ready acceptor1 acceptor2
     run deploy
     [ "$status" -eq 0 ]
-    in_order 'name acceptor1' 'rollout restart -n paxos deployment/acceptor1' \
-        'get deployments' 'annotate .*acceptor1 .*=sha256:new' \
-        'name acceptor2' 'rollout restart -n paxos deployment/acceptor2' \
-        'get deployments' 'annotate .*acceptor2'
+    in_order 'name acceptor1' 'restarted acceptor1' \
+        'get deployments' 'patch deployment acceptor1 .*sha256:new' \
+        'name acceptor2' 'restarted acceptor2' \
+        'get deployments' 'patch deployment acceptor2'
     : >"$STANDIN/calls"
     run deploy
     [ "$status" -eq 0 ]
-    no_calls 'rollout restart'
+    no_calls 'restarted'
+}
+
+@test "a restart is tried again while Kubernetes changes the Deployment, but not for ever" {
+    ready acceptor1
+    seq 4 >"$STANDIN/conflicts"
+    deploy
+    calls 'restarted acceptor1'
+    seq 5 >"$STANDIN/conflicts"
+    touch "$COPY/Cargo.lock"
+    run deploy
+    [[ $status -eq 3 && $output == *'cannot update the Deployment acceptor1'*Conflict* ]]
 }
 
 @test "a node that does not come back stops it, and the next run goes on where it stopped" {
@@ -316,7 +327,7 @@ in_staging() {
     run deploy --timeout 1
     [ "$status" -eq 1 ]
     [[ $output == *'acceptor2: '*'--without NAME'*'--at-once'* ]]
-    in_order 'name acceptor2' 'restart .*acceptor2'
+    in_order 'name acceptor2' 'restarted acceptor2'
     no_calls 'acceptor[13]'
     # It is back.
     rm "$STANDIN/stuck"
@@ -324,8 +335,8 @@ in_staging() {
     : >"$STANDIN/calls"
     run deploy
     [ "$status" -eq 0 ]
-    in_order 'restart .*acceptor2' 'restart .*acceptor3'
-    no_calls 'restart .*acceptor1'
+    in_order 'restarted acceptor2' 'restarted acceptor3'
+    no_calls 'restarted acceptor1'
 }
 
 # roles: the manifests of three acceptors and two learners, all of them ready but for acceptor3.
@@ -345,7 +356,7 @@ roles() {
     [ "$status" -eq 0 ]
     [[ $output == *'Every acceptor that is left is needed'* ]]
     in_order 'applied name acceptor1' 'applied name acceptor2' 'applied name learner2'
-    no_calls 'applied name acceptor3|(restart|annotate) .*acceptor3'
+    no_calls 'applied name acceptor3|(restarted|patch deployment) acceptor3'
 }
 
 @test "so many cannot be left out that nobody could write or read" {
@@ -372,7 +383,7 @@ roles() {
     run deploy
     [ "$status" -eq 0 ]
     [[ $output == *'the Prometheus Operator is not installed'* ]]
-    in_order 'applied Service' 'restart .*acceptor1'
+    in_order 'applied Service' 'restarted acceptor1'
     no_calls 'applied (ServiceMonitor|PrometheusRule)'
     printf 'podmonitors.monitoring.coreos.com\nservicemonitors.monitoring.coreos.com\n' \
         >"$STANDIN/kinds"
@@ -401,8 +412,8 @@ roles() {
     run deploy --at-once
     [ "$status" -eq 0 ]
     [ "$(applied)" -eq 1 ]
-    in_order 'name acceptor1' 'name acceptor2' 'restart .*acceptor1' 'restart .*acceptor2' \
-        'annotate'
+    in_order 'name acceptor1' 'name acceptor2' 'restarted acceptor1' 'restarted acceptor2' \
+        'patch deployment'
 }
 
 @test "each option may be given twice" {
@@ -422,27 +433,27 @@ roles() {
         printf '%s' "$verb" >"$STANDIN/docker_fails"
         run deploy --registry registry.example.com
         [[ $status -eq 7 && $output == *"$verb has failed"* && $output != *Next:* ]]
-        no_calls 'apply -f|rollout'
+        no_calls 'apply -f|restarted'
     done
     rm "$STANDIN/docker_fails"
     printf '^apply -f\n' >"$STANDIN/denied"
     run deploy
     [[ $status -eq 1 && $output == *Forbidden* && $output != *Next:* ]]
     [ "$(applied)" -eq 1 ]
-    no_calls rollout
+    no_calls restarted
 }
 
 @test "a short outage of Kubernetes between two restarts does not end the run" {
     ready acceptor1 acceptor2
     # shellcheck disable=SC2317 # The stand-in calls it.
     on_call() {
-        [[ $1 != 'rollout restart'*acceptor1 ]] || touch "$STANDIN/outage"
+        [[ $1 != 'restarted'*acceptor1 ]] || touch "$STANDIN/outage"
         [[ $1 != 'get deployments,'* ]] || ! rm "$STANDIN/outage" 2>/dev/null || exit 1
     }
     export -f on_call
     deploy
-    in_order 'restart .*acceptor1' 'restart .*acceptor2'
-    on_call() { [[ $1 != 'rollout restart'* ]] || touch "$STANDIN/away"; }
+    in_order 'restarted acceptor1' 'restarted acceptor2'
+    on_call() { [[ $1 != 'restarted'* ]] || touch "$STANDIN/away"; }
     run deploy --timeout 1 --tag 8
     [[ $status -eq 3 && $output == *'was refused'* ]]
 }

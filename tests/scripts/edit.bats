@@ -16,7 +16,7 @@ setup() { play_pods && deploy; }
     no_calls 'build|load|restart|applied Deployment'
     printf 'paxosd_config_pending_restart 1\n' >"$STANDIN/metrics.learner2"
     deploy
-    [ "$(calls restart)" = 'kubectl rollout restart -n paxos deployment/learner2' ]
+    [ "$(calls restart)" = 'restarted learner2' ]
     printf 'paxosd_config_refused 1\n' >"$STANDIN/metrics.client2"
     run deploy
     [[ $status -eq 1 && $output == *'what why says'*'client2 does not run with the new file'* ]]
@@ -39,8 +39,18 @@ setup() { play_pods && deploy; }
     acceptors 1 2 4
     run deploy --without acceptor3
     [[ $status -eq 0 && $output == *'./cleanup-paxos-k8s.sh --data-of acceptor3'* ]]
-    [[ $(calls delete) == *' service/acceptor3 deployment/acceptor3 --ignore-not-found' ]]
+    [ "$(calls delete | cut -d ' ' -f 3,4 | xargs)" = 'deployment acceptor3 service acceptor3' ]
     no_calls 'build|restart|delete.*data'
+}
+
+@test "the next run deletes the Service that an interrupted removal has left" {
+    sed -i '/name: client2,/d' config/cluster.yaml
+    printf '^delete service\n' >"$STANDIN/denied"
+    run deploy
+    [[ $status -eq 3 && $output == *'cannot delete the Service client2'* ]]
+    rm "$STANDIN/denied"
+    deploy
+    [ "$(calls delete | cut -d ' ' -f 3,4)" = 'service client2' ]
 }
 
 @test "a node that somebody added by hand stops the script, also beside a typo" {
@@ -50,7 +60,7 @@ setup() { play_pods && deploy; }
     printf 'elektion: {}\n' >>"$STANDIN/running"
     refused 4 '--remove acceptor4'
     deploy --remove acceptor4
-    calls 'delete .*deployment/acceptor4'
+    calls 'delete deployment acceptor4'
 }
 
 @test "a wrong edit changes nothing" {

@@ -17,7 +17,7 @@ metrics() {
 
 # report NAME: proposer1 leads. It has no link to a node whose Deployment has the text in `cutting`.
 report() {
-    local is_leader=false ids text
+    local is_leader=false ids text digest
     if [[ -e $STANDIN/report.$1 ]]; then
         cat "$STANDIN/report.$1"
         return
@@ -29,14 +29,14 @@ report() {
         END { for (file in id) if (!is_cut[file]) printf "%s,", id[file] }' \
         "$STANDIN/cutting" "$STANDIN"/stored/Deployment.*)
     text=$(metrics "$1")
-    text=${text//\"/\\\"}
-    printf '{"is_leader":%s,"linked":[%s],"metrics":"%s"}' "$is_leader" "${ids%,}" "${text//$'\n'/\\n}"
+    digest=${text#*\"} text=${text//\"/\\\"}
+    printf '{"is_leader":%s,"linked":[%s],"accepted_file":"%s","metrics":"%s"}' \
+        "$is_leader" "${ids%,}" "${digest%%\"*}" "${text//$'\n'/\\n}"
 }
 
 # answer VERB ARG...: what paxosd prints in a pod. The members are those of the file `members`.
 answer() {
     case $* in
-        *' /metrics') metrics "$2" ;;
         *' /members') cat "$STANDIN/members" ;;
         *' /view-logs?'*) report "$2" ;;
         why) printf 'what why says\n' ;;

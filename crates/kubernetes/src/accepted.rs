@@ -31,7 +31,7 @@ pub(crate) struct Accepted {
     earlier_files: Vec<String>,
     pub(crate) ledger: Option<Ledger>,
     /// The `resourceVersion` that was read, on which the next write is conditional.
-    version: Option<String>,
+    version: String,
 }
 
 impl Accepted {
@@ -47,7 +47,7 @@ impl Accepted {
             file: text(FILE_KEY).map(str::to_owned),
             earlier_files: earlier.map(str::to_owned).collect(),
             ledger: text(LEDGER_KEY).map(Ledger::parse),
-            version: Some(version_of(object).to_owned()),
+            version: version_of(object).to_owned(),
         }
     }
 
@@ -64,16 +64,12 @@ impl Accepted {
 
     /// Returns the `ConfigMap` that stores only `ledger`, and no file.
     pub(crate) fn without_files(&self, ledger: &Ledger) -> Value {
-        let mut object = json!({
+        json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": ACCEPTED},
+            "metadata": {"name": ACCEPTED, "resourceVersion": self.version},
             "data": {LEDGER_KEY: ledger.to_string()},
-        });
-        if let Some(version) = &self.version {
-            set(&mut object, &["metadata", "resourceVersion"], version.as_str());
-        }
-        object
+        })
     }
 
     /// Returns the `ConfigMap` that stores `config` as the accepted file, with `ledger`.

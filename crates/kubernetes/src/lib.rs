@@ -5,13 +5,14 @@
 //!
 //! - [`controller`] runs in the cluster, calls the Kubernetes API, and follows each edit of the
 //!   `ConfigMap`.
-//! - [`script`] runs beside `deploy-paxos-k8s.sh`, which makes each call of kubectl for it.
+//! - [`script`] runs beside `deploy-paxos-k8s.sh`, and calls the user's kubectl.
 //!
 //! Both share the other modules:
 //!
-//! - [`objects`] and `json` read Kubernetes objects. They stay JSON, so that no field is lost.
+//! - `api` is the interface to Kubernetes, and `actions` makes changes through it.
+//! - `objects` and `json` read Kubernetes objects. They stay JSON, so that no field is lost.
 //! - [`edit`] compares two configuration files, and [`limits`] says which files cannot work in
-//!   pods. [`effects`] compares new manifests with the running objects.
+//!   pods.
 //! - `workload` reads the state of a pod. `observer` asks the nodes, and builds the planner's view
 //!   of the cluster.
 //! - `accepted` is the stored copy of the last accepted file, and `lease` is the Lease.
@@ -19,15 +20,16 @@
 //! These items are the insides of the binary, and may change with any release.
 
 mod accepted;
+mod actions;
+mod api;
 pub mod controller;
 pub mod edit;
-pub mod effects;
 #[cfg(test)]
 mod fixture;
 mod json;
 mod lease;
 pub mod limits;
-pub mod objects;
+mod objects;
 mod observer;
 pub mod script;
 mod workload;
@@ -48,9 +50,8 @@ const CONTROLLER: &str = "paxos-controller";
 /// The annotation in which the deploy script records the id of the image that a workload runs.
 const IMAGE_ANNOTATION: &str = "paxosd-image";
 
-/// The annotation of a pod whose change makes the kubelet refresh the mounted `ConfigMap`s at once.
-/// Otherwise that takes up to 90 seconds.
-const REFRESH_ANNOTATION: &str = "paxosd-config";
+/// The same for the id of the sources from which that image was built.
+const SOURCE_ANNOTATION: &str = "paxosd-source";
 
 /// With fewer acceptors, the failure of one stops all writes.
 const SAFE_ACCEPTORS_MIN: usize = 3;

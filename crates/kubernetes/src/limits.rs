@@ -3,12 +3,14 @@
 
 use std::net::IpAddr;
 
-use paxosd_config::{Config, ConfigError, NodeConfig};
+use paxosd_config::{Config, ConfigError, NodeConfig, variable};
 use paxosd_core::types::Role;
+use paxosd_survey::capacity::memory_needed;
 use serde_json::Value;
 
 use crate::CONTROLLER;
 use crate::edit::Edit;
+use crate::objects::Pod;
 
 /// The maximum length of a node's name. Kubernetes allows 63 characters, and the name of the node's
 /// `PersistentVolumeClaim` appends `-data`.
@@ -18,13 +20,13 @@ const NODE_NAME_CHARS_MAX: usize = 58;
 const YAML_RESERVED_WORDS: [&str; 9] =
     ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
 
-/// A new value of a setting that names something which no pod can find.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unreachable<'e> {
-    /// No Service has the name `host`. `service` is the name of the node's Service.
-    Host { host: &'e str, service: &'e str },
-    /// The setting `key` has a relative `path`.
-    File { key: &'e str, path: &'e str },
+/// The memory of a learner's pod that is too small for a full store.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MemoryShortage {
+    pub(crate) needed_bytes: u64,
+    pub(crate) limit_bytes: u64,
+    /// Whether the change causes the shortage or increases it.
+    pub(crate) is_worse: bool,
 }
 
 /// Returns an error for each setting that would not work in the generated pods.
@@ -59,19 +61,64 @@ pub fn disruption_budget(role: Role, count: usize) -> Value {
     }
 }
 
-/// Returns the first host or file that `edit` sets, and that no pod in `namespace` could find.
-pub(crate) fn unreachable_value<'e>(edit: &'e Edit, namespace: &str) -> Option<Unreachable<'e>> {
-    let domains = [String::new(), ".svc".to_owned(), ".svc.cluster.local".to_owned()]
-        .map(|suffix| format!("{namespace}{suffix}"));
+/// Returns an error for the first host or file that `edit` sets in `config`, and that no pod in
+/// `namespace` could find.
+pub(crate) fn unreachable_value(
+    edit: &Edit,
+    config: &Config,
+    namespace: &str,
+) -> Option<ConfigError> {
+    let domains = ["", ".svc", ".svc.cluster.local"].map(|suffix| format!("{namespace}{suffix}"));
     edit.new_values().find_map(|(key, value)| {
         if key.rsplit('.').next() == Some("host") {
             let (service, domain) = value.split_once('.')?;
+            let message = format!("no Service has the name {value}; write `host: {service}`");
             let is_foreign = domains.iter().all(|known| known != domain);
-            return is_foreign.then_some(Unreachable::Host { host: value, service });
+            return is_foreign.then(|| config.error_at_node(service, &message));
         }
         let is_relative = !value.starts_with('/') && !matches!(value, "" | "not set");
-        (key.ends_with("_file") && is_relative).then_some(Unreachable::File { key, path: value })
+        let message = format!(
+            "the pods have no file {value}; mount a Secret in your overlay with \
+             ./deploy-paxos-k8s.sh, and write the absolute path"
+        );
+        (key.ends_with("_file") && is_relative).then(|| config.error_at_setting(key, &message))
     })
+}
+
+/// Returns whether the ports of `pod` contradict `config`.
+pub(crate) fn has_other_ports(pod: Pod<'_>, config: &Config) -> bool {
+    let differs =
+        |name, port: u16| pod.container_port(name).is_some_and(|it| it != u64::from(port));
+    let ports = config.named(pod.name).map(|node| (node.api_port, node.monitor_port));
+    ports.is_some_and(|(api, monitor)| differs("api", api) || differs("monitor", monitor))
+        || has_other_port_variable(pod, config)
+}
+
+/// Returns whether the node in `pod` would refuse `config`, because of its variable `PORT`.
+pub(crate) fn has_other_port_variable(pod: Pod<'_>, config: &Config) -> bool {
+    let env = pod.env();
+    let ports = variable(&env, "PORT").zip(config.named(pod.name));
+    ports.is_some_and(|(port, node)| port != node.api_port.to_string())
+}
+
+/// Returns the shortage if the pod `new` is too small for a full store. `before` is the pod with
+/// its configuration before the change.
+pub(crate) fn memory_shortage(
+    before: Option<(Pod<'_>, &Config)>,
+    new: Pod<'_>,
+    config: &Config,
+) -> Option<MemoryShortage> {
+    let missing_bytes = |pod: Pod<'_>, config: &Config| {
+        let needed_bytes = memory_needed(config.keys.max_bytes?);
+        let is_learner = pod.nodes_in(config).iter().any(|node| node.role == Role::Learner);
+        needed_bytes.checked_sub(pod.memory_bytes_max()?).filter(|bytes| is_learner && *bytes > 0)
+    };
+    let missing_now = missing_bytes(new, config)?;
+    let limit_bytes = new.memory_bytes_max()?;
+    let is_worse = before.is_some_and(|(old, old_config)| {
+        missing_bytes(old, old_config).is_none_or(|missing_before| missing_now > missing_before)
+    });
+    Some(MemoryShortage { needed_bytes: limit_bytes + missing_now, limit_bytes, is_worse })
 }
 
 /// Returns a message if the node's name or host would not work in Kubernetes.

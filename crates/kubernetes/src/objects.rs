@@ -11,7 +11,7 @@ use crate::{CONFIG_MAP, FILE_KEY};
 
 /// The objects of one namespace.
 #[derive(Debug, Clone, Default)]
-pub struct Objects(Vec<Value>);
+pub(crate) struct Objects(Vec<Value>);
 
 /// The pod template of a Deployment.
 #[derive(Debug, Clone, Copy)]
@@ -25,10 +25,7 @@ pub(crate) struct Pod<'o> {
 impl Objects {
     /// Parses JSON or YAML documents, each an object or a list of objects. An object replaces an
     /// earlier one of the same kind and name.
-    ///
-    /// # Errors
-    /// When the text is not valid YAML.
-    pub fn parse(text: &str) -> Result<Self, serde_yaml::Error> {
+    pub(crate) fn parse(text: &str) -> Result<Self, serde_yaml::Error> {
         // JSON is YAML too, but its own parser is much faster.
         let documents = match serde_json::from_str(text) {
             Ok(document) => vec![document],
@@ -118,10 +115,6 @@ impl Objects {
         self.parse_config_with_pod_env(pod)?.ok()
     }
 
-    pub(crate) fn has_secret(&self, secret: &str) -> bool {
-        self.get("Secret", secret).is_some()
-    }
-
     /// Returns the names of the nodes of `role` that have a `PersistentVolumeClaim`.
     pub(crate) fn nodes_with_volume_claims(&self, role: &str) -> Vec<&str> {
         let claims = self.of_kind("PersistentVolumeClaim");
@@ -141,6 +134,12 @@ impl Objects {
     }
 }
 
+impl FromIterator<Value> for Objects {
+    fn from_iter<I: IntoIterator<Item = Value>>(objects: I) -> Self {
+        Self(objects.into_iter().collect())
+    }
+}
+
 impl<'o> Pod<'o> {
     /// Returns the pod template of `workload`, which is a Deployment or a `StatefulSet`.
     pub(crate) fn of(workload: &'o Value) -> Self {
@@ -157,10 +156,10 @@ impl<'o> Pod<'o> {
         value_at(self.template, "/spec").get(key)
     }
 
-    /// Returns whether this pod runs `node`, that is, whether the node's host name is that of the
-    /// pod's Service.
-    pub(crate) fn runs_node(self, node: &NodeConfig) -> bool {
-        node.host.split('.').next() == Some(self.name)
+    /// Returns the nodes that this pod runs: those whose host is the pod's Service.
+    pub(crate) fn nodes_in(self, config: &Config) -> Vec<NodeConfig> {
+        let is_own = |node: &&NodeConfig| node.host.split('.').next() == Some(self.name);
+        config.nodes.iter().filter(is_own).cloned().collect()
     }
 
     /// Returns the pod's environment variables. Those whose values only Kubernetes can resolve are

@@ -17,7 +17,6 @@ use crate::objects::Objects;
 use crate::workload::Workload;
 
 const STATE_PATH: &str = "/view-logs?brief=true&limit=0";
-const METRICS_PATH: &str = "/metrics";
 pub(crate) const MEMBERS_PATH: &str = "/members";
 
 /// The nodes that each Deployment runs.
@@ -35,7 +34,7 @@ pub(crate) struct Question<'q> {
 /// A way to reach the nodes.
 pub(crate) trait AskNodes {
     /// Returns the body of each response, or `None` if the node gives no successful response.
-    async fn ask(&mut self, questions: &[Question<'_>]) -> Vec<Option<String>>;
+    async fn ask(&self, questions: &[Question<'_>]) -> Vec<Option<String>>;
 }
 
 /// The fields of a node's brief state that a rollout needs.
@@ -47,14 +46,13 @@ pub(crate) struct NodeState {
     voters: Vec<u64>,
     /// The change of the members that a proposer's file requests, if it is not in effect yet.
     file: Option<IgnoredAny>,
-    /// Older releases do not list their links.
-    linked: Option<BTreeSet<u64>>,
-    /// The digest of the last file that the node has accepted. Older releases do not send it.
-    accepted_file: Option<String>,
+    linked: BTreeSet<u64>,
+    /// The digest of the last file that the node has accepted.
+    accepted_file: String,
     /// Why the node refuses the file in its pod.
     pub(crate) config_refusal: Option<String>,
-    /// A few metrics as text. The first releases do not send them here.
-    metrics: Option<String>,
+    /// A few metrics as text.
+    metrics: String,
     #[serde(skip)]
     pub(crate) measured: Measured,
 }
@@ -76,7 +74,7 @@ impl Responses {
     pub(crate) async fn collect(
         objects: &Objects,
         placement: &Placement,
-        nodes: &mut impl AskNodes,
+        nodes: &impl AskNodes,
     ) -> Self {
         let question = |deployment, path| {
             let (deployment, nodes) = placement.get_key_value::<str>(deployment)?;
@@ -88,20 +86,11 @@ impl Responses {
             .filter(|name| Workload::named(objects, name).is_some_and(Workload::can_be_asked));
         let questions: Vec<_> = running.filter_map(|name| question(name, STATE_PATH)).collect();
         let mut responses = Self::default();
-        let mut without_metrics = Vec::new();
         for (asked, body) in questions.iter().zip(nodes.ask(&questions).await) {
             let state = body.and_then(|body| serde_json::from_str::<NodeState>(&body).ok());
             let Some(mut state) = state else { continue };
-            match state.metrics.take() {
-                Some(metrics) => state.measured = Measured::read(&metrics),
-                None => without_metrics.push(Question { path: METRICS_PATH, ..*asked }),
-            }
+            state.measured = Measured::read(&state.metrics);
             responses.states.insert(asked.deployment.to_owned(), state);
-        }
-        for (asked, body) in without_metrics.iter().zip(nodes.ask(&without_metrics).await) {
-            if let Some(state) = responses.states.get_mut(asked.deployment) {
-                state.measured = Measured::read(&body.unwrap_or_default());
-            }
         }
         // A deposed leader may not know it yet. Wait until only one proposer claims to lead.
         let mut leaders = responses.states.iter().filter(|(_, state)| state.is_leader);
@@ -164,17 +153,12 @@ impl NodeState {
     /// Returns whether the node has accepted a file, but applies none of it before its restart.
     pub(crate) fn has_blocked_reload(&self) -> bool {
         let Measured { config, config_waits, .. } = &self.measured;
-        *config_waits > 0 && self.accepted_file.is_some() && self.accepted_file != *config
+        *config_waits > 0 && config.as_ref() != Some(&self.accepted_file)
     }
 
     fn file_state(&self, digest: &str) -> FileState {
-        let Measured { config, config_waits, config_refused, .. } = &self.measured;
-        // While all changes wait for a restart, the digest in the metrics is still the old one.
-        let has_file = match &self.accepted_file {
-            Some(accepted) => accepted == digest,
-            None => *config_waits > 0 || config.as_deref() == Some(digest),
-        };
-        if *config_refused || !has_file {
+        let Measured { config_waits, config_refused, .. } = &self.measured;
+        if *config_refused || self.accepted_file != digest {
             FileState::Other
         } else if *config_waits > 0 {
             FileState::NeedsRestart
@@ -185,10 +169,9 @@ impl NodeState {
 
     /// Returns the Deployments to which this node of the Deployment `own` lacks a link.
     fn unlinked(&self, own: &str, placement: &Placement) -> Names {
-        let Some(linked) = &self.linked else { return Names::new() };
         let has_proposer = |nodes: &Vec<NodeConfig>| nodes.iter().any(|n| n.role == Role::Proposer);
         let is_proposer = placement.get(own).is_some_and(has_proposer);
-        let is_linked = |node: &NodeConfig| linked.contains(&node.id.get().into());
+        let is_linked = |node: &NodeConfig| self.linked.contains(&node.id.get().into());
         let unlinked = placement.iter().filter(|(name, nodes)| {
             *name != own && (is_proposer || has_proposer(nodes)) && !nodes.iter().any(is_linked)
         });
@@ -237,18 +220,15 @@ mod tests {
 
     #[test]
     fn a_restart_that_an_earlier_file_needs_does_not_show_that_the_node_has_this_file() {
-        let file_state = |accepted_file: Option<&str>, config_waits, config_refused| {
+        let file_state = |accepted_file: &str, config_waits, config_refused| {
             let config = Some("old".to_owned());
             let measured = Measured { config, config_waits, config_refused, ..Measured::default() };
-            let accepted_file = accepted_file.map(str::to_owned);
+            let accepted_file = accepted_file.to_owned();
             NodeState { accepted_file, measured, ..NodeState::default() }.file_state("new")
         };
-        assert_eq!(file_state(Some("old"), 1, false), FileState::Other);
-        assert_eq!(file_state(Some("new"), 1, false), FileState::NeedsRestart);
-        assert_eq!(file_state(Some("new"), 0, false), FileState::InForce);
-        assert_eq!(file_state(Some("new"), 0, true), FileState::Other);
-        // A node of an older release.
-        assert_eq!(file_state(None, 1, false), FileState::NeedsRestart);
-        assert_eq!(file_state(None, 0, false), FileState::Other);
+        assert_eq!(file_state("old", 1, false), FileState::Other);
+        assert_eq!(file_state("new", 1, false), FileState::NeedsRestart);
+        assert_eq!(file_state("new", 0, false), FileState::InForce);
+        assert_eq!(file_state("new", 0, true), FileState::Other);
     }
 }

@@ -105,7 +105,10 @@ fn a_certificate_for_another_address_does_not_replace_that_of_the_client_port() 
     let [member] = Member::all(&mut site, "m", "http");
     let url = format!("https://127.0.0.1:{}", member.port);
     let tls = "--cert-file client.crt --key-file client.key";
-    member.start(&mut site, &format!("{tls} --listen-client-urls {url} --advertise-client-urls {url}"));
+    member.start(
+        &mut site,
+        &format!("{tls} --listen-client-urls {url} --advertise-client-urls {url}"),
+    );
     site.wait("m1 listens", || std::net::TcpStream::connect(("127.0.0.1", member.port)).is_ok());
 
     issue(&site, "10.9.9.9");

@@ -16,9 +16,6 @@ pub struct DiffArgs {
     /// Print records for scripts, including the nodes that do not change.
     #[arg(long)]
     pub lines: bool,
-    /// Compare Kubernetes objects instead, for the deploy script.
-    #[arg(long, hide = true)]
-    pub(crate) objects: bool,
 }
 
 /// The options of `paxosd manifests`.

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use testkit::documents::read;
 
 use super::OWN_POD;
-use super::api::Api;
+use super::client::Client;
 use crate::accepted::{digest_of, parse_file};
 use crate::fixture::{base_with_file, shipped_file};
 use crate::json::{array_at, kind_of, name_of, set, text_at, value_at, version_of};
@@ -75,8 +75,8 @@ impl Fake {
         self.0.lock()
     }
 
-    pub(super) fn api(&self) -> Api {
-        Api { client: kube::Client::new(self.clone(), "paxos") }
+    pub(super) fn api(&self) -> Client {
+        Client(kube::Client::new(self.clone(), "paxos"))
     }
 
     async fn respond(self, request: Request<Body>) -> Result<Value, Status> {
@@ -141,7 +141,7 @@ impl tower_service::Service<Request<Body>> for Fake {
 }
 
 impl AskNodes for Fake {
-    async fn ask(&mut self, questions: &[Question<'_>]) -> Vec<Option<String>> {
+    async fn ask(&self, questions: &[Question<'_>]) -> Vec<Option<String>> {
         questions.iter().map(|question| self.lock().answer(question)).collect()
     }
 }
@@ -303,6 +303,7 @@ impl Namespace {
             "voters": members(Role::Acceptor).map(|member| member.id.get()).collect::<Vec<_>>(),
             "file": has_pending_edit.then(|| json!({})),
             "accepted_file": digest,
+            "linked": self.running.iter().filter_map(|(name, file)| Some(file.named(name)?.id.get())).collect::<Vec<_>>(),
             "metrics": metrics,
         });
         Some(state.to_string())

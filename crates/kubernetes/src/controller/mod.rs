@@ -4,15 +4,15 @@
 //! and reports. A round keeps nothing for the next one that could not be lost, so the process may
 //! be killed at any point.
 //!
-//! - `api` calls Kubernetes. `nodes` asks the nodes, over HTTP or in their pods.
+//! - `client` calls Kubernetes. `nodes` asks the nodes, over HTTP or in their pods.
 //! - `round` holds what one round has read. `review` checks the edited file.
-//! - `actions` performs a decision. `template` derives the objects of a new node from the other
+//! - `execution` performs a decision. `template` derives the objects of a new node from the other
 //!   nodes, and `routes` updates the objects that lead to the nodes.
 //! - `explain` words the state of the edit, and `report` publishes it.
 //! - `preview` says what would happen to a file, and changes nothing.
 
-mod actions;
-mod api;
+mod client;
+mod execution;
 mod explain;
 #[cfg(test)]
 mod fake;
@@ -30,24 +30,24 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use paxosd_core::rollout::{Action, Controller, Lease, LeaseWatch};
 use paxosd_core::types::Instant;
-use serde_json::json;
 use tokio::time::{sleep, timeout_at};
 use tracing::{debug, info, warn};
 
-use self::actions::ActionError;
-pub use self::api::ConnectError;
-use self::api::{Api, ApiError, Kind};
+use self::client::Client;
+pub use self::client::ConnectError;
+use self::execution::ActionError;
 use self::nodes::NodeClient;
 pub use self::preview::{PreviewError, preview};
 use self::report::{Report, State};
 use self::round::{Round, read_config_maps};
-use crate::json::{annotation, name_of, text_at, version_of};
-use crate::lease::{LEASE, LEASE_DURATION, lease_object, parse_lease};
+use crate::actions::refresh_mounts;
+use crate::api::{ApiError, Call, Kubernetes as _};
+use crate::json::version_of;
+use crate::lease::{LEASE, LEASE_DURATION, read_lease, write_lease};
 use crate::observer::Responses;
-use crate::{CONFIG_MAP, Clock, REFRESH_ANNOTATION};
+use crate::{CONFIG_MAP, Clock};
 
 /// The name of the controller's pod, under which it holds the Lease.
 const OWN_POD: &str = "paxos-controller-0";
@@ -77,17 +77,17 @@ const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
 /// # Errors
 /// When this process does not run in a pod with a service account.
 pub async fn run(monitoring_dir: PathBuf) -> Result<Infallible, ConnectError> {
-    let api = Api::in_cluster()?;
+    let api = Client::in_cluster()?;
     info!(namespace = api.namespace(), "following the ConfigMap {CONFIG_MAP}");
-    let ask_nodes = async |api: &Api, round: &Round| {
-        round.ask_nodes(&mut NodeClient::new(api, round, &monitoring_dir)).await
+    let ask_nodes = async |api: &Client, round: &Round| {
+        round.ask_nodes(&NodeClient::new(api, round, &monitoring_dir)).await
     };
     match Process::new(api).run(ask_nodes).await {}
 }
 
 /// The state of the running controller.
 struct Process {
-    api: Api,
+    api: Client,
     clock: Clock,
     /// `None` until the stored report has been read.
     controller: Option<Controller>,
@@ -106,7 +106,7 @@ struct HeldLease {
 }
 
 impl Process {
-    fn new(api: Api) -> Self {
+    fn new(api: Client) -> Self {
         let clock = Clock::start();
         Self {
             api,
@@ -119,7 +119,7 @@ impl Process {
     }
 
     /// Runs one round after the other.
-    async fn run(mut self, ask_nodes: impl AsyncFn(&Api, &Round) -> Responses) -> Infallible {
+    async fn run(mut self, ask_nodes: impl AsyncFn(&Client, &Round) -> Responses) -> Infallible {
         let mut failing_since = None;
         loop {
             let result = Box::pin(self.run_round(&ask_nodes)).await;
@@ -156,10 +156,10 @@ impl Process {
     /// Observes, acts and reports once. Returns the reported state.
     async fn run_round(
         &mut self,
-        ask_nodes: &impl AsyncFn(&Api, &Round) -> Responses,
+        ask_nodes: &impl AsyncFn(&Client, &Round) -> Responses,
     ) -> Result<State, ApiError> {
         // Read the Lease first. Taking it later then fails if the script has held it meanwhile.
-        let lease = parse_lease(self.api.get(Kind::LEASE, LEASE).await?.as_ref());
+        let lease = read_lease(&self.api).await?;
         let is_paused = !self.lease_watch.is_available(self.clock.now(), OWN_POD, &lease);
         let mut round = Round::read(&self.api).await?;
         if !is_paused {
@@ -196,7 +196,8 @@ impl Process {
         report.publish(&self.api, &round, is_event).await?;
         // The nodes might apply a file that the controller rejects, so do not hurry that file.
         if state != State::Rejected && round.config().is_some() && !is_paused {
-            self.refresh_mounts(&round, state).await;
+            let mark = format!("{} {}", self.file_version, state.word());
+            refresh_mounts(&self.api, &round.objects, &mark).await;
         }
         Ok(state)
     }
@@ -209,12 +210,13 @@ impl Process {
         round: &Round,
         lease: &Lease,
     ) -> Result<(), ActionError> {
-        let mut held = self.write_lease(lease).await?;
+        let mut held = self.hold_lease(lease).await?;
         let act = async {
             if self.read_file_version().await? != self.file_version {
-                return Err(ApiError::changed(CONFIG_MAP).into());
+                let read = Call::Get("ConfigMap", CONFIG_MAP);
+                return Err(read.error("Conflict", "it has changed").into());
             }
-            actions::perform(&self.api, action, round).await
+            execution::perform(&self.api, action, round).await
         };
         // Ending the action cancels its write, so nothing is written without the Lease.
         let outcome = tokio::select! {
@@ -222,17 +224,16 @@ impl Process {
             error = self.keep_lease(&mut held) => Err(error.into()),
             outcome = act => outcome,
         };
-        if let Err(error) = self.api.write(Kind::LEASE, &lease_object(&held.lease, "")).await {
+        if let Err(error) = write_lease(&self.api, &held.lease, "").await {
             warn!(%error, "cannot release the Lease; it will expire");
         }
         outcome
     }
 
     /// Takes or renews the Lease, unless it has changed since `read` was read.
-    async fn write_lease(&self, read: &Lease) -> Result<HeldLease, ApiError> {
+    async fn hold_lease(&self, read: &Lease) -> Result<HeldLease, ApiError> {
         let valid_until = tokio::time::Instant::now() + LEASE_DURATION;
-        let written = self.api.write(Kind::LEASE, &lease_object(read, OWN_POD)).await?;
-        Ok(HeldLease { lease: parse_lease(Some(&written)), valid_until })
+        Ok(HeldLease { lease: write_lease(&self.api, read, OWN_POD).await?, valid_until })
     }
 
     /// Renews the Lease for as long as that works. Returns before the Lease expires.
@@ -240,28 +241,13 @@ impl Process {
         loop {
             let renewal = async {
                 sleep(LEASE_RENEWAL_PAUSE).await;
-                self.write_lease(&held.lease).await
+                self.hold_lease(&held.lease).await
             };
             match timeout_at(held.valid_until - POLL_INTERVAL, renewal).await {
                 Ok(Ok(renewed)) => *held = renewed,
                 Ok(Err(error)) => return error,
-                Err(_) => return ApiError::lease_expired(),
+                Err(_) => return Call::Get("Lease", LEASE).error("", "it has expired"),
             }
-        }
-    }
-
-    /// Annotates the pods, so that their kubelets refresh the file and the report at once.
-    async fn refresh_mounts(&self, round: &Round, state: State) {
-        let mark = format!("{} {}", self.file_version, state.word());
-        let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: mark}}});
-        let pods = round.objects.of_kind("Pod").filter(|pod| {
-            let deployment = round.objects.pod(text_at(pod, "/metadata/labels/app"));
-            deployment.is_some_and(|it| it.role() == text_at(pod, "/metadata/labels/role"))
-                && annotation(pod, REFRESH_ANNOTATION) != Some(&mark)
-        });
-        let patches = pods.map(|pod| self.api.patch(Kind::POD, name_of(pod), &patch));
-        for error in join_all(patches).await.into_iter().filter_map(Result::err) {
-            debug!(%error, "the kubelet will refresh this pod's files later");
         }
     }
 
@@ -279,7 +265,7 @@ impl Process {
     }
 
     async fn read_file_version(&self) -> Result<String, ApiError> {
-        let config_map = self.api.get(Kind::CONFIG_MAP, CONFIG_MAP).await?;
-        Ok(config_map.as_ref().map_or("", version_of).to_owned())
+        let config_map = self.api.call(Call::Get("ConfigMap", CONFIG_MAP)).await?;
+        Ok(config_map.first().map_or("", version_of).to_owned())
     }
 }

@@ -15,7 +15,7 @@ use paxosd_http::tls::Pem;
 use paxosd_http::{Address, Bearer, Certificates, ClientLimits, HttpClient, Tls, TlsMode};
 use tracing::{debug, warn};
 
-use super::api::Api;
+use super::client::Client;
 use super::round::Round;
 use crate::json::{name_of, text_at};
 use crate::objects::{Objects, paxosd_container};
@@ -36,7 +36,7 @@ const PROGRAM: &str = "/usr/local/bin/paxosd";
 
 /// Asks the nodes during one round.
 pub(super) struct NodeClient<'r> {
-    api: &'r Api,
+    api: &'r Client,
     objects: &'r Objects,
     /// `None` if the controller lacks the credentials that the nodes demand.
     http: Option<HttpClient>,
@@ -44,7 +44,7 @@ pub(super) struct NodeClient<'r> {
 
 impl<'r> NodeClient<'r> {
     /// Reads the credentials in `monitoring_dir` again, because the Secret may have changed.
-    pub(super) fn new(api: &'r Api, round: &'r Round, monitoring_dir: &Path) -> Self {
+    pub(super) fn new(api: &'r Client, round: &'r Round, monitoring_dir: &Path) -> Self {
         let http = round.config().and_then(|config| http_client(config, monitoring_dir));
         Self { api, objects: &round.objects, http }
     }
@@ -62,21 +62,18 @@ impl<'r> NodeClient<'r> {
         let pod = Workload::named(self.objects, question.deployment)?.pod?;
         let container = text_at(paxosd_container(pod), "/name");
         let command = [PROGRAM, "get", &question.node.name, question.path];
-        let output = self.api.exec(name_of(pod), container, &command).await;
-        output.inspect_err(|error| warn!(%error, "a node does not respond")).ok()
+        let output = self.api.exec(name_of(pod), container, command).await;
+        output.inspect_err(|error| warn!(%error, "cannot ask the node in {}", name_of(pod))).ok()
     }
 }
 
 impl AskNodes for NodeClient<'_> {
-    async fn ask(&mut self, questions: &[Question<'_>]) -> Vec<Option<String>> {
-        let client = &*self;
-        join_all(questions.iter().map(|question| async move {
-            match client.over_http(question).await {
-                Some(body) => Some(body),
-                None => client.in_pod(question).await,
-            }
-        }))
-        .await
+    async fn ask(&self, questions: &[Question<'_>]) -> Vec<Option<String>> {
+        let ask = async |question| match self.over_http(question).await {
+            Some(body) => Some(body),
+            None => self.in_pod(question).await,
+        };
+        join_all(questions.iter().map(|question| ask(question))).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::api::{Api, ConnectError};
+use super::client::{Client, ConnectError};
 use super::explain::describe_reuse;
 use super::round::Round;
 use crate::accepted::listing_of;
@@ -28,10 +28,10 @@ pub enum PreviewError {
 /// # Errors
 /// When the controller would reject the file, or Kubernetes cannot be asked.
 pub async fn preview(file: &str) -> Result<String, PreviewError> {
-    preview_with(&Api::in_cluster()?, file).await
+    preview_with(&Client::in_cluster()?, file).await
 }
 
-pub(super) async fn preview_with(api: &Api, file: &str) -> Result<String, PreviewError> {
+pub(super) async fn preview_with(api: &Client, file: &str) -> Result<String, PreviewError> {
     let read = Round::read(api).await;
     let mut objects = read.map_err(|error| PreviewError::Unavailable(error.to_string()))?.objects;
     let data = json!({FILE_KEY: file});

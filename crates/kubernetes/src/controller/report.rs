@@ -11,8 +11,9 @@ pub(super) use paxosd_survey::ControllerState as State;
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
-use super::api::{Api, ApiError, Kind};
+use super::client::Client;
 use super::round::Round;
+use crate::api::{ApiError, Call, Kubernetes as _};
 use crate::json::{set, text_at, value_at, version_of};
 use crate::{CONFIG_MAP, CONTROLLER};
 
@@ -38,8 +39,8 @@ pub(super) struct Report {
     heartbeat_s: u64,
     /// The leader's first confirmation of the members, for the next process of the controller.
     pub(super) confirmed: Option<Confirmed>,
-    /// Equals `file` if that file has been applied, and is empty otherwise.
-    pub(super) applied_file: String,
+    /// Whether `file` has been applied, even if the state has changed since.
+    pub(super) was_applied: bool,
 }
 
 impl Report {
@@ -61,11 +62,9 @@ impl Report {
         let heartbeat_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let version = round.file_version().to_owned();
         // A failure or a deleted claim changes the state, but does not undo the edit.
-        let was_applied = round.report.as_ref().is_some_and(|old| old.applied_file == file);
-        let is_applied = state == State::Applied || was_applied;
-        let applied_file = if is_applied { file.clone() } else { String::new() };
+        let was_applied = state == State::Applied || round.was_applied();
         let reason = shortened(reason);
-        Self { state, reason, file, version, since, heartbeat_s, confirmed, applied_file }
+        Self { state, reason, file, version, since, heartbeat_s, confirmed, was_applied }
     }
 
     pub(super) fn parse(config_map: &Value) -> Option<Self> {
@@ -74,7 +73,7 @@ impl Report {
             state: State::ALL.into_iter().find(|state| state.word() == text("/data/state"))?,
             reason: text("/data/reason").to_owned(),
             file: text("/data/file").to_owned(),
-            applied_file: text("/data/applied_file").to_owned(),
+            was_applied: text("/data/was_applied") == "true",
             version: text("/data/version").to_owned(),
             since: text("/data/since").to_owned(),
             heartbeat_s: text("/data/heartbeat").parse().ok()?,
@@ -94,7 +93,7 @@ impl Report {
     /// describes an action, which always gets an Event.
     pub(super) async fn publish(
         &self,
-        api: &Api,
+        api: &Client,
         round: &Round,
         has_acted: bool,
     ) -> Result<(), ApiError> {
@@ -107,12 +106,12 @@ impl Report {
         if same_reason.is_some_and(|old| is_fresh(old) && is_same(old)) {
             return Ok(());
         }
-        api.write(Kind::CONFIG_MAP, &self.to_config_map(round)).await?;
+        api.call(Call::Write(&self.to_config_map(round))).await?;
         if same_reason.is_none() {
             info!(state = self.state.word(), "{}", self.reason);
             // What an edit in progress waits for changes every few seconds.
             let is_news = has_acted || same_state.is_none() || self.state != State::InProgress;
-            if is_news && let Err(error) = api.write(Kind::EVENT, &self.to_event(round)).await {
+            if is_news && let Err(error) = api.call(Call::Write(&self.to_event(round))).await {
                 warn!(%error, "the report has no Event");
             }
         }
@@ -120,15 +119,16 @@ impl Report {
     }
 
     fn to_config_map(&self, round: &Round) -> Value {
+        let stored = round.objects.get("ConfigMap", CONTROLLER).map_or("", version_of);
         let mut object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": CONTROLLER},
+            "metadata": {"name": CONTROLLER, "resourceVersion": stored},
             "data": {
                 "state": self.state.word(),
                 "reason": self.reason,
                 "file": self.file,
-                "applied_file": self.applied_file,
+                "was_applied": self.was_applied.to_string(),
                 "version": self.version,
                 "result": format!("{} {}", self.version, self.state.word()),
                 "since": self.since,
@@ -137,9 +137,6 @@ impl Report {
         });
         if let Some(Confirmed { at, file_version }) = &self.confirmed {
             set(&mut object, &["data", "confirmed"], format!("{file_version} {}", at.as_nanos()));
-        }
-        if let Some(stored) = round.objects.get("ConfigMap", CONTROLLER) {
-            set(&mut object, &["metadata", "resourceVersion"], version_of(stored));
         }
         object
     }

@@ -6,8 +6,7 @@ use paxosd_survey::capacity::size;
 
 use crate::accepted::parse_file;
 use crate::edit::Edit;
-use crate::effects::{memory_shortage, port_mismatch};
-use crate::limits::{Unreachable, incompatibilities, unreachable_value};
+use crate::limits::{has_other_ports, incompatibilities, memory_shortage, unreachable_value};
 use crate::objects::{Objects, Pod};
 use crate::{CONFIG_MAP, FILE_KEY};
 
@@ -34,7 +33,7 @@ pub(super) fn review(
     let mut errors = incompatibilities(&config);
     errors.extend(wrong_ports(objects, &config));
     if let Some((old, edit)) = accepted.zip(edit) {
-        errors.extend(unreachable(&edit, &config, namespace));
+        errors.extend(unreachable_value(&edit, &config, namespace));
         errors.extend(too_little_memory(objects, old, &config));
         errors.extend(last_client_removed(old, &config));
         errors.extend(mixed_with_restart(&edit, &config));
@@ -44,7 +43,7 @@ pub(super) fn review(
 
 /// The ports are also in the pods and the Services, which belong to the script.
 fn wrong_ports(objects: &Objects, config: &Config) -> Vec<ConfigError> {
-    let moved = objects.pods().filter(|pod| port_mismatch(None, *pod, config).is_some());
+    let moved = objects.pods().filter(|pod| has_other_ports(*pod, config));
     let error_of = |pod: Pod<'_>| {
         let port = |name| pod.container_port(name).unwrap_or_default();
         let message = format!(
@@ -65,22 +64,6 @@ fn last_client_removed(old: &Config, new: &Config) -> Option<ConfigError> {
     let message = "no client node would be left for the callers; keep one, or remove the last one \
                    with ./deploy-paxos-k8s.sh";
     (has_client(old) && !has_client(new)).then(|| new.error_at_setting("nodes", message))
-}
-
-fn unreachable(edit: &Edit, config: &Config, namespace: &str) -> Option<ConfigError> {
-    Some(match unreachable_value(edit, namespace)? {
-        Unreachable::Host { host, service } => {
-            let message = format!("no Service has the name {host}; write `host: {service}`");
-            config.error_at_node(service, &message)
-        }
-        Unreachable::File { key, path } => {
-            let message = format!(
-                "the pods have no file {path}; mount a Secret in your overlay with \
-                 ./deploy-paxos-k8s.sh, and write the absolute path"
-            );
-            config.error_at_setting(key, &message)
-        }
-    })
 }
 
 fn too_little_memory(objects: &Objects, old: &Config, new: &Config) -> Option<ConfigError> {

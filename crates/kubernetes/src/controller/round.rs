@@ -6,10 +6,11 @@ use paxosd_core::types::Role;
 use serde_json::Value;
 
 use super::OWN_POD;
-use super::api::{Api, ApiError, Kind};
+use super::client::Client;
 use super::report::Report;
 use super::review::{RESTART_FIRST, review};
 use crate::accepted::{ACCEPTED, Accepted, digest_of, listing_of};
+use crate::api::{ApiError, Call, Kubernetes as _};
 use crate::edit::{Edit, NodeChange};
 use crate::json::{annotation, text_at, version_of};
 use crate::objects::{Objects, Pod, paxosd_container};
@@ -46,14 +47,14 @@ pub(super) struct Round {
 
 impl Round {
     /// Reads the objects. The nodes are asked afterwards.
-    pub(super) async fn read(api: &Api) -> Result<Self, ApiError> {
+    pub(super) async fn read(api: &Client) -> Result<Self, ApiError> {
         let mut objects = read_config_maps(api).await?;
-        objects.extend(api.list(Kind::CLAIM, "").await?);
-        let mut deployments = api.list(Kind::DEPLOYMENT, "role").await?;
+        objects.extend(api.call(Call::List(&["PersistentVolumeClaim"], "")).await?);
+        let mut deployments = api.call(Call::List(&["Deployment"], "role")).await?;
         deployments.retain(|it| Pod::of(it).role().parse::<Role>().is_ok());
         objects.extend(deployments);
-        objects.extend(api.list(Kind::POD, "role").await?);
-        objects.extend(api.get(Kind::POD, OWN_POD).await?);
+        objects.extend(api.call(Call::List(&["Pod"], "role")).await?);
+        objects.extend(api.call(Call::Get("Pod", OWN_POD)).await?);
         Ok(Self::of(objects, api.namespace()))
     }
 
@@ -74,7 +75,7 @@ impl Round {
     }
 
     /// Asks the nodes, unless the file has a mistake, so that nothing would follow from it.
-    pub(super) async fn ask_nodes(&self, nodes: &mut impl AskNodes) -> Responses {
+    pub(super) async fn ask_nodes(&self, nodes: &impl AskNodes) -> Responses {
         if self.edited.is_err() {
             return Responses::default();
         }
@@ -122,7 +123,6 @@ impl Round {
     }
 
     pub(super) fn situation(&self, is_paused: bool) -> Situation {
-        let is_applied = |report: &Report| report.applied_file == self.file_digest();
         let mut claimed = self.objects.claimed_nodes();
         claimed.retain(|name| !self.has_unused_claim(name));
         Situation {
@@ -133,9 +133,14 @@ impl Round {
             has_copy: self.accepted.config(&self.env).is_some(),
             is_accepted: self.accepted.file.as_deref() == self.objects.file(),
             changes_settings: self.changes_settings(),
-            was_applied: self.report.as_ref().is_some_and(is_applied),
+            was_applied: self.was_applied(),
             claimed,
         }
+    }
+
+    /// Returns whether the stored report says that the present file has been applied.
+    pub(super) fn was_applied(&self) -> bool {
+        self.report.as_ref().is_some_and(|it| it.was_applied && it.file == self.file_digest())
     }
 
     /// Returns whether the file differs from the accepted copy in more than which nodes it lists.
@@ -180,10 +185,10 @@ impl Round {
 }
 
 /// Reads the edited file, the accepted copy and the report.
-pub(super) async fn read_config_maps(api: &Api) -> Result<Objects, ApiError> {
+pub(super) async fn read_config_maps(api: &Client) -> Result<Objects, ApiError> {
     let mut objects = Objects::default();
     for name in [CONFIG_MAP, ACCEPTED, CONTROLLER] {
-        objects.extend(api.get(Kind::CONFIG_MAP, name).await?);
+        objects.extend(api.call(Call::Get("ConfigMap", name)).await?);
     }
     Ok(objects)
 }

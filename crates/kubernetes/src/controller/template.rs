@@ -9,10 +9,11 @@ use paxosd_config::NodeConfig;
 use serde_json::{Value, json};
 
 use super::round::{FIRST_CLAIM_ANNOTATION, RESTARTED_FOR_ANNOTATION};
-use crate::IMAGE_ANNOTATION;
+use crate::actions::RESTARTED_AT_ANNOTATION;
 use crate::json::{
     annotation, array_at_mut, first_difference, kind_of, remove_fields, set, text_at, value_at,
 };
+use crate::{IMAGE_ANNOTATION, SOURCE_ANNOTATION};
 
 /// The annotation in which `kubectl apply` remembers the fields that it manages. Without it, a
 /// later run of the script could not remove a field from the new object.
@@ -20,7 +21,7 @@ const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-config
 
 /// The annotations that a copy inherits, but in which the originals may differ.
 const UNCOMPARED_ANNOTATIONS: [&str; 3] =
-    [LAST_APPLIED_ANNOTATION, IMAGE_ANNOTATION, "paxosd-source"];
+    [LAST_APPLIED_ANNOTATION, IMAGE_ANNOTATION, SOURCE_ANNOTATION];
 
 /// The beginnings of the labels and annotations that belong to the original object alone.
 const UNINHERITED_PREFIXES: [&str; 17] = [
@@ -132,7 +133,7 @@ fn adapt_deployment(deployment: &mut Value, old: &str, new: &NodeConfig) {
     set(deployment, &["spec", "replicas"], 1);
     remove_fields(deployment, "/spec", |key| key == "paused");
     remove_fields(deployment, "/spec/template/metadata/annotations", |key| {
-        key == "kubectl.kubernetes.io/restartedAt" || key == RESTARTED_FOR_ANNOTATION
+        key == RESTARTED_AT_ANNOTATION || key == RESTARTED_FOR_ANNOTATION
     });
     if *value_at(deployment, "/spec/template/metadata/annotations") == json!({}) {
         remove_fields(deployment, "/spec/template/metadata", |key| key == "annotations");

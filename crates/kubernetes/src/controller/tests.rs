@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::api::Api;
+use super::client::Client;
 use super::fake::Fake;
 use super::preview::preview_with;
 use super::round::Round;
@@ -221,7 +221,7 @@ async fn reaches(fake: &Fake, state: &str, text: &str) {
 
 /// Runs a new controller, and kills it as soon as `is_done`.
 async fn run_until(fake: &Fake, is_done: impl Fn() -> bool) {
-    let ask_nodes = async |_: &Api, round: &Round| round.ask_nodes(&mut fake.clone()).await;
+    let ask_nodes = async |_: &Client, round: &Round| round.ask_nodes(fake).await;
     let began = Instant::now();
     let wait = async {
         while !is_done() {

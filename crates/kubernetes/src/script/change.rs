@@ -1,44 +1,42 @@
 //! Finds out what the manifests change in the running cluster.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use paxosd_config::{Config, ConfigErrors, Env};
 use paxosd_core::rollout::{Desired, DesiredNode, FileChange, Names, Operator, PodState, Stage};
 use paxosd_core::types::Role;
 
 use super::Options;
-use super::manifests::Manifests;
-use super::refusals;
-use super::shell::{Abort, FAILED, REFUSED, Shell, parse_objects};
+use super::kubectl::Kubectl;
+use super::manifests::{Manifests, parse_objects};
+use super::pods::{PodChange, config_of_old_pod};
+use super::records::{DELETED_PODS_ANNOTATION, DEPLOYED_FILE_ANNOTATION, OWN_NODES_ANNOTATION};
+use super::shell::{self, Abort, FAILED, REFUSED, Result};
+use crate::CONFIG_MAP;
 use crate::accepted::{Accepted, parse_file};
+use crate::api::{Call, Kubernetes as _};
 use crate::edit::{Edit, NodeChange};
-use crate::effects::{Effect, PodEffect, effects_between};
-use crate::json::{annotation, text_at};
+use crate::json::{annotation, name_of, text_at};
 use crate::objects::{Objects, Pod};
 use crate::observer::{Placement, Responses};
 use crate::workload::Workload;
-use crate::{CONFIG_MAP, IMAGE_ANNOTATION};
-
-/// The annotation of the `ConfigMap` that lists the nodes which the script has deployed.
-pub(super) const OWN_NODES_ANNOTATION: &str = "paxosd-nodes";
-
-/// The annotation of the `ConfigMap` with its own manifest, as the script has last deployed it.
-pub(super) const DEPLOYED_FILE_ANNOTATION: &str = "paxosd-file";
-
-/// The annotation of the `ConfigMap` in which the cleanup records the Deployments that it deletes.
-const DELETED_PODS_ANNOTATION: &str = "paxosd-pods";
 
 /// What one run of the script changes.
 #[derive(Debug)]
 pub(super) struct Change<'o> {
     pub(super) options: &'o Options,
+    pub(super) api: Kubectl<'o>,
     pub(super) manifests: Manifests,
     /// The objects in Kubernetes before the run.
     pub(super) running: Objects,
     /// The objects of the manifests, as Kubernetes would store them.
     pub(super) wanted: Objects,
-    pub(super) effects: Vec<Effect>,
     pub(super) placement: Placement,
+    /// The protections that a node loses.
+    pub(super) weakened: BTreeSet<&'static str>,
+    /// The protections that a node gains.
+    pub(super) demanded: BTreeSet<&'static str>,
     /// The settings that the pods' variables give to all nodes.
     pub(super) env: Env,
     /// The new file, if it lists the nodes of these Deployments one by one.
@@ -51,44 +49,45 @@ pub(super) struct Change<'o> {
     /// wrote it, and that the new file changes again.
     pub(super) undone: Vec<String>,
     /// The nodes to stop, including those that an interrupted run has left.
-    pub(super) removed: Vec<String>,
+    pub(super) removed: Names,
     /// The nodes that have a volume claim.
     pub(super) claimed: Names,
     /// How the URLs of the nodes begin.
     pub(super) scheme: &'static str,
-    /// Whether a controller was installed before this run.
-    pub(super) has_controller: bool,
 }
 
 impl<'o> Change<'o> {
-    /// Compares the rendered overlay with the cluster.
-    pub(super) async fn find(shell: &mut Shell<'_>, options: &'o Options) -> Result<Self, Abort> {
-        let manifests = Manifests::parse(&shell.read(&["manifests"])?, &options.namespace)?;
-        let running = shell
-            .get(&["deployments,configmaps,services,ingresses,persistentvolumeclaims,pods"])?;
+    /// Reads the manifests and the cluster, and compares them.
+    pub(super) async fn find(options: &'o Options) -> Result<Self> {
+        let api = Kubectl(&options.namespace);
+        let manifests = Manifests::parse(&shell::read(&["manifests"]), &options.namespace)?;
+        let kinds =
+            ["Deployment", "ConfigMap", "Service", "Ingress", "PersistentVolumeClaim", "Pod"];
+        let running = Objects::from_iter(api.call(Call::List(&kinds, "")).await?);
         let wanted = manifests.objects();
         let mut change = Self {
             options,
+            api,
             env: wanted.shared_settings(),
             claimed: running.claimed_nodes(),
             manifests,
             running,
             wanted,
-            effects: Vec::new(),
             placement: Placement::new(),
+            weakened: BTreeSet::new(),
+            demanded: BTreeSet::new(),
             config: None,
             edit: None,
             is_broken: false,
             undone: Vec::new(),
-            removed: Vec::new(),
+            removed: Names::new(),
             scheme: "http",
-            has_controller: false,
         };
-        refusals::check_lost_nodes(shell, &change)?;
-        shell.run(&["heading", "step_plan"])?;
-        change.compare_objects(shell)?;
-        refusals::check_protection(&change)?;
-        change.compare_files(shell).await?;
+        change.check_lost_nodes()?;
+        shell::run(&["heading", "step_plan"])?;
+        change.compare_pods()?;
+        change.check_protection()?;
+        change.compare_files().await?;
         Ok(change)
     }
 
@@ -111,14 +110,13 @@ impl<'o> Change<'o> {
         self.manifests.deployments.keys().filter(|name| !self.is_left_out(name))
     }
 
-    pub(super) fn existing_nodes(&self) -> Vec<&String> {
-        self.nodes().filter(|name| self.exists(name)).collect()
+    pub(super) fn existing_nodes(&self) -> impl Iterator<Item = &String> {
+        self.nodes().filter(|name| self.exists(name))
     }
 
     /// Returns the label `role` of the Deployment `name` in the manifests.
     pub(super) fn role_of(&self, name: &str) -> &str {
-        let document = self.manifests.deployments.get(name);
-        document.map_or("", |document| text_at(&document.object, "/metadata/labels/role"))
+        self.wanted.get("Deployment", name).map_or("", |it| text_at(it, "/metadata/labels/role"))
     }
 
     /// Returns the nodes that the file changes in this way.
@@ -142,21 +140,10 @@ impl<'o> Change<'o> {
         !self.removed.is_empty() || !self.edited(NodeChange::Add).is_empty()
     }
 
-    /// Returns each effect on a pod, with the name of its Deployment.
-    pub(super) fn pod_effects(&self) -> impl Iterator<Item = (&str, &PodEffect)> {
-        self.effects.iter().filter_map(|effect| {
-            let Effect::Pod(name, effect) = effect else { return None };
-            Some((name.as_str(), effect))
-        })
-    }
-
     /// Returns the fields of the pod of `name` that change.
-    pub(super) fn changed_fields(&self, name: &str) -> &[String] {
-        let fields = self.pod_effects().find_map(|(pod, effect)| {
-            let PodEffect::Restarts(fields) = effect else { return None };
-            (pod == name).then_some(fields.as_slice())
-        });
-        fields.unwrap_or_default()
+    pub(super) fn changed_fields(&self, name: &str) -> Vec<&str> {
+        let pods = self.running.pod(name).zip(self.wanted.pod(name));
+        pods.map_or_default(|(old, new)| old.changed_template_fields(new))
     }
 
     /// Returns the changed settings that need a restart of `name`.
@@ -169,28 +156,18 @@ impl<'o> Change<'o> {
         self.edit.as_ref().is_some_and(|edit| !edit.settings.is_empty())
     }
 
-    /// Returns the protections that a node loses.
-    pub(super) fn weakened(&self) -> Vec<&str> {
-        distinct(self.pod_effects().filter_map(|(name, effect)| {
-            let PodEffect::Weakens(feature) = effect else { return None };
-            (!self.is_left_out(name)).then_some(*feature)
-        }))
-    }
-
-    /// Returns the protections that a node gains.
-    pub(super) fn demanded(&self) -> Vec<&str> {
-        distinct(self.pod_effects().filter_map(|(_, effect)| {
-            let PodEffect::Demands(feature) = effect else { return None };
-            Some(*feature)
-        }))
-    }
-
-    /// Returns the new ways into the namespace.
+    /// Returns the ways by which a cluster that was not exposed becomes reachable from outside.
     pub(super) fn published(&self) -> Vec<&str> {
-        distinct(self.effects.iter().filter_map(|effect| {
-            let Effect::Publishes(way) = effect else { return None };
-            Some(*way)
-        }))
+        let ways = ["NodePort", "LoadBalancer", "Ingress"];
+        let is_closed = self.has_pods() && !ways.iter().any(|way| self.running.is_exposed_by(way));
+        ways.into_iter().filter(|way| is_closed && self.wanted.is_exposed_by(way)).collect()
+    }
+
+    /// Returns the nodes that the script has deployed.
+    pub(super) fn own_nodes(&self) -> Vec<&str> {
+        let config_map = self.running.get("ConfigMap", CONFIG_MAP);
+        let names = config_map.and_then(|it| annotation(it, OWN_NODES_ANNOTATION));
+        names.unwrap_or_default().split_whitespace().collect()
     }
 
     /// Returns the planner's goal.
@@ -212,57 +189,51 @@ impl<'o> Change<'o> {
         } else {
             FileChange::Settings
         };
-        Desired {
-            operator: if self.options.is_at_once {
-                Operator::ScriptAtOnce
-            } else {
-                Operator::Script
-            },
-            file_change,
-            nodes: self.nodes().map(|name| (name.clone(), desired_node(name))).collect(),
-            leaving: self.removed.iter().cloned().collect(),
-        }
+        let operator =
+            if self.options.is_at_once { Operator::ScriptAtOnce } else { Operator::Script };
+        let nodes = self.nodes().map(|name| (name.clone(), desired_node(name))).collect();
+        Desired { operator, file_change, nodes, leaving: self.removed.clone() }
     }
 
-    /// Compares the running objects with what the API server would store, which includes its
-    /// defaults and the edits by hand.
-    fn compare_objects(&mut self, shell: &mut Shell<'_>) -> Result<(), Abort> {
+    /// Compares the running pods with what the API server would store, which includes its defaults
+    /// and the edits by hand.
+    fn compare_pods(&mut self) -> Result {
         let existing = self.manifests.text_of(self.existing_nodes());
         if !existing.is_empty() {
             let trial = ["kubectl", "apply", "--dry-run=server", "-o", "json", "-f", "-"];
-            let stored =
-                shell.capture(&existing, &trial)?.or_abort(REFUSED, "kubernetes_refuses")?;
+            let stored = shell::capture(&existing, &trial)
+                .map_err(|why| Abort::message(REFUSED, "kubernetes_refuses", &[&why]))?;
             self.wanted.extend(parse_objects(&stored)?.into_values());
         }
-        self.effects = effects_between(&self.running, &self.wanted);
-        if !self.has_pods() {
-            // The kept data must get the protection that the deleted pods gave it.
-            let deleted = shell.read(&["packed_note_of", DELETED_PODS_ANNOTATION])?;
-            let mut before = self.running.clone();
-            before.extend(parse_objects(&deleted)?.into_values());
-            let is_weakening = |it: &Effect| matches!(it, Effect::Pod(_, PodEffect::Weakens(_)));
-            self.effects
-                .extend(effects_between(&before, &self.wanted).into_iter().filter(is_weakening));
-        }
-        let mut placement = BTreeMap::<String, Vec<_>>::new();
-        let mut new_scheme = self.scheme;
-        for (name, effect) in self.pod_effects() {
-            if let PodEffect::Runs(node, scheme) = effect {
-                placement.entry(name.to_owned()).or_default().push(node.clone());
-                if self.manifests.deployments.contains_key(name) {
-                    new_scheme = scheme;
-                }
+        // A removed proposer may still be the leader, so the old pods are asked too.
+        for pod in self.running.pods().chain(self.wanted.pods()) {
+            let config = match self.wanted.pod(pod.name) {
+                Some(new) => self.wanted.config_of(new),
+                None => config_of_old_pod(&self.running, &self.wanted, pod),
+            };
+            if let Some(config) = config.filter(|config| !pod.nodes_in(config).is_empty()) {
+                self.placement.insert(pod.name.to_owned(), pod.nodes_in(&config));
+                self.scheme = config.scheme();
             }
         }
-        self.placement = placement;
-        self.scheme = new_scheme;
+        let mut before = self.running.clone();
+        if !self.has_pods() {
+            // The kept data must get the protection that the deleted pods gave it.
+            let deleted = shell::read(&["packed_note_of", DELETED_PODS_ANNOTATION]);
+            before.extend(parse_objects(&deleted)?.into_values());
+        }
+        for pod in PodChange::all(&before, &self.wanted) {
+            if !self.is_left_out(pod.new.name) {
+                self.weakened.extend(pod.protections(Ordering::Less));
+                self.demanded.extend(pod.protections(Ordering::Greater));
+            }
+        }
         Ok(())
     }
 
     /// Compares the new file with the one that the nodes or their kept volumes have.
-    async fn compare_files(&mut self, shell: &mut Shell<'_>) -> Result<(), Abort> {
-        let has_machines =
-            self.manifests.deployments.keys().any(|it| self.role_of(it) == "machine");
+    async fn compare_files(&mut self) -> Result {
+        let has_machines = self.nodes().any(|name| self.role_of(name) == "machine");
         let Some(new_text) = self.wanted.file().filter(|_| !has_machines) else { return Ok(()) };
         let new = parse_file(new_text, &self.env);
         // If somebody has deleted the `ConfigMap`, the nodes still run with an earlier file.
@@ -272,14 +243,14 @@ impl<'o> Change<'o> {
             self.config = new.ok();
             return Ok(());
         };
-        let new = new.map_err(|errors| self.refuse_file(shell, FAILED, &errors))?;
-        let deployed = Objects::parse(&shell.read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION])?);
-        let deployed = deployed.unwrap_or_default().file().unwrap_or_default().to_owned();
-        let deployed = parse_file(&deployed, &self.env).ok();
+        let new = new.or_else(|errors| self.refuse_file(FAILED, &errors))?;
+        let deployed = Objects::parse(&shell::read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION]));
+        let deployed =
+            parse_file(deployed.unwrap_or_default().file().unwrap_or(""), &self.env).ok();
         let running = parse_file(running_text, &self.env).ok();
         let (old, edit) = match running.as_ref().map(|old| Edit::between(old, &new)) {
             Some(Ok(edit)) => (running, Ok(edit)),
-            Some(Err(errors)) if !self.has_pods() || self.is_file_accepted(shell).await => {
+            Some(Err(errors)) if !self.has_pods() || self.is_file_accepted().await => {
                 (running, Err(errors))
             }
             Some(Err(_)) | None => {
@@ -289,15 +260,15 @@ impl<'o> Change<'o> {
                 (last_good, edit)
             }
         };
-        let edit = edit.map_err(|errors| self.refuse_file(shell, REFUSED, &errors))?;
+        let edit = edit.or_else(|errors| self.refuse_file(REFUSED, &errors))?;
         let live =
             deployed.zip(old).and_then(|(deployed, old)| Edit::between(&deployed, &old).ok());
         let undone = live.iter().flat_map(|live| edit.subjects_in_common(live));
-        // `foreign_nodes` has its own rule for the nodes that an edit has added.
+        // `check_removed` has its own rule for the nodes that an edit has added.
         let removed = edit.names(NodeChange::Remove);
         self.undone = undone.filter(|it| !removed.contains(it)).map(str::to_owned).collect();
+        self.removed = removed.into_iter().chain(self.left_over(&new)).map(str::to_owned).collect();
         self.edit = Some(edit);
-        self.removed = self.find_removed(&new);
         self.config = Some(new);
         Ok(())
     }
@@ -311,63 +282,34 @@ impl<'o> Change<'o> {
     }
 
     /// Returns whether a node runs with the present `ConfigMap`.
-    async fn is_file_accepted(&self, shell: &mut Shell<'_>) -> bool {
-        let responses = Responses::collect(&self.running, &self.placement, shell).await;
+    async fn is_file_accepted(&self) -> bool {
+        let responses = Responses::collect(&self.running, &self.placement, &self.api).await;
         let mut metrics = responses.states.values().map(|state| &state.measured);
         metrics.any(|measured| measured.config.is_some() && !measured.config_refused)
     }
 
-    /// Prints the `errors` in the new file, and returns how the script ends.
-    fn refuse_file(&self, shell: &mut Shell<'_>, code: u8, errors: &ConfigErrors) -> Abort {
-        let mut explain = || {
-            shell.warn("file_refused_by_nodes", &[&errors.to_string()])?;
-            if !self.has_pods() {
-                let command = shell.read(&["deleting_command"])?;
-                shell.warn("kept_differ", &[&command])?;
-            }
-            Ok(Abort::message(code, "nothing_changed", &[]))
-        };
-        explain().unwrap_or_else(|abort| abort)
+    /// Prints the `errors` in the new file, and ends the script with `code`.
+    fn refuse_file<T>(&self, code: u8, errors: &ConfigErrors) -> Result<T> {
+        shell::warn("file_refused_by_nodes", &[&errors.to_string()])?;
+        if !self.has_pods() {
+            shell::warn("kept_differ", &[&shell::read(&["deleting_command"])])?;
+        }
+        Err(Abort::message(code, "nothing_changed", &[]))
     }
 
-    /// Returns the nodes that the edit removes, and those that an interrupted run has left.
-    fn find_removed(&self, new: &Config) -> Vec<String> {
-        let mut removed: Vec<String> =
-            self.edited(NodeChange::Remove).into_iter().map(str::to_owned).collect();
+    /// Returns the nodes that an earlier file has listed, and of which an object is left.
+    fn left_over(&self, new: &Config) -> impl Iterator<Item = &str> {
         let own = self.own_nodes();
         // Without the `ConfigMap` and its annotations, only the ledger knows the deployed nodes.
         let ledger = Accepted::of(&self.running).ledger.filter(|_| self.running.file().is_none());
         let deployed = ledger.unwrap_or_default().at_stage(Stage::Created);
-        for name in self.running.pods().map(|pod| pod.name) {
-            let was_listed = own.contains(&name)
-                || deployed.contains(name)
+        let objects = self.running.of_kind("Deployment").chain(self.running.of_kind("Service"));
+        objects.map(name_of).filter(move |name| {
+            let was_listed = own.contains(name)
+                || deployed.contains(*name)
                 || self.is_broken && mentions_host(self.running.file().unwrap_or_default(), name);
-            if was_listed && new.named(name).is_none() && !removed.iter().any(|it| it == name) {
-                removed.push(name.to_owned());
-            }
-        }
-        removed
-    }
-
-    /// Returns the removed nodes that the script has not deployed, and may not remove.
-    pub(super) fn foreign_nodes(&self) -> Vec<&str> {
-        let own = self.own_nodes();
-        // Earlier releases marked only the Deployments.
-        let is_marked = |name: &str| {
-            let deployment = self.running.get("Deployment", name);
-            deployment.is_some_and(|it| annotation(it, IMAGE_ANNOTATION).is_some())
-        };
-        let is_of_earlier_release = own.is_empty() && Accepted::of(&self.running).ledger.is_none();
-        let is_own = |name: &str| own.contains(&name) || is_of_earlier_release && is_marked(name);
-        let foreign =
-            self.removed.iter().filter(|it| !is_own(it) && !self.options.removable.contains(it));
-        foreign.map(String::as_str).collect()
-    }
-
-    fn own_nodes(&self) -> Vec<&str> {
-        let config_map = self.running.get("ConfigMap", CONFIG_MAP);
-        let names = config_map.and_then(|it| annotation(it, OWN_NODES_ANNOTATION));
-        names.unwrap_or_default().split_whitespace().collect()
+            was_listed && new.named(name).is_none()
+        })
     }
 }
 
@@ -377,15 +319,4 @@ fn mentions_host(file: &str, name: &str) -> bool {
     file.lines().filter_map(|line| line.split('#').next()?.split_once("host:")).any(|(_, rest)| {
         rest.trim_start_matches([' ', '"', '\'']).split(|it| !is_in_name(it)).next() == Some(name)
     })
-}
-
-/// Returns `words` without repetitions, in the order of their first occurrence.
-fn distinct<'w>(words: impl Iterator<Item = &'w str>) -> Vec<&'w str> {
-    let mut distinct = Vec::new();
-    for word in words {
-        if !distinct.contains(&word) {
-            distinct.push(word);
-        }
-    }
-    distinct
 }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::shell::{Abort, Reply, Shell, UNAVAILABLE, parse_objects};
+use super::shell::{self, Abort, FAILED, Result};
 use crate::json::{kind_of, name_of, text_at};
 use crate::objects::Objects;
 use crate::{CONFIG_MAP, CONTROLLER};
+
+const SEPARATOR: &str = "---\n";
 
 /// One object, with its text as kustomize has written it.
 #[derive(Debug, Clone)]
@@ -34,7 +36,7 @@ pub(super) struct Manifests {
 
 impl Manifests {
     /// Splits `rendered` into its documents.
-    pub(super) fn parse(rendered: &str, namespace: &str) -> Result<Self, Abort> {
+    pub(super) fn parse(rendered: &str, namespace: &str) -> Result<Self> {
         let mut manifests = Self::default();
         for text in format!("\n{rendered}\n").split("\n---\n") {
             // The last line break may belong to a value.
@@ -58,76 +60,55 @@ impl Manifests {
     /// Returns all objects.
     pub(super) fn objects(&self) -> Objects {
         let documents = self.others.iter().chain(&self.claims).chain(&self.config_map);
-        let mut objects = Objects::default();
-        objects.extend(documents.chain(self.deployments.values()).map(|it| it.object.clone()));
-        objects
+        documents.chain(self.deployments.values()).map(|it| it.object.clone()).collect()
     }
 
     /// Returns the text of the Deployments `names`.
     pub(super) fn text_of(&self, names: impl IntoIterator<Item: AsRef<str>>) -> String {
         let documents = names.into_iter().filter_map(|name| self.deployments.get(name.as_ref()));
-        joined(documents.map(|document| &document.text))
+        crate::join(documents.map(|document| &document.text), SEPARATOR)
     }
 
     /// Applies everything that stops no node: all objects but the Deployments, the file and the
     /// controller. `running` has the claims that exist.
-    pub(super) fn apply_surroundings(
-        &self,
-        shell: &mut Shell<'_>,
-        running: &Objects,
-    ) -> Result<(), Abort> {
+    pub(super) fn apply_surroundings(&self, running: &Objects) -> Result {
         let mut texts: Vec<String> = self.others.iter().map(|it| it.text.clone()).collect();
         for claim in &self.claims {
-            texts.push(claim_with_possible_size(shell, claim, running)?);
+            texts.push(claim_with_possible_size(claim, running)?);
         }
         // Without the Prometheus Operator nobody knows these kinds, and applying them would fail.
         if self.monitors.is_empty()
-            || shell.attempt(&["knows", "servicemonitors.monitoring.coreos.com"])?
+            || shell::attempt(&["knows", "servicemonitors.monitoring.coreos.com"])
         {
             texts.extend(self.monitors.iter().map(|it| it.text.clone()));
         } else {
-            shell.warn("no_monitors", &[])?;
+            shell::warn("no_monitors", &[])?;
         }
-        apply(shell, &joined(&texts))
+        apply(&texts.join(SEPARATOR))
     }
 }
 
 /// Applies `documents`, and prints what changes.
-pub(super) fn apply(shell: &mut Shell<'_>, documents: &str) -> Result<(), Abort> {
-    if documents.is_empty() { Ok(()) } else { shell.run_on(documents, &["apply_documents"]) }
+pub(super) fn apply(documents: &str) -> Result {
+    if documents.is_empty() { Ok(()) } else { shell::run_on(documents, &["apply_documents"]) }
 }
 
-/// Creates `object` if it has no `resourceVersion`, and otherwise replaces that version.
-pub(super) fn try_write(shell: &mut Shell<'_>, object: &Value) -> Result<Reply, Abort> {
-    let verb =
-        if object.pointer("/metadata/resourceVersion").is_some() { "replace" } else { "create" };
-    shell.capture(&object.to_string(), &["kubectl", verb, "-n", shell.namespace, "-f", "-"])
-}
-
-/// Like [`try_write`], but aborts if that fails.
-pub(super) fn write(shell: &mut Shell<'_>, object: &Value) -> Result<(), Abort> {
-    try_write(shell, object)?.or_abort(UNAVAILABLE, "kubernetes_silent").map(drop)
+/// Parses what kubectl has printed.
+pub(super) fn parse_objects(text: &str) -> Result<Objects> {
+    Objects::parse(text)
+        .map_err(|error| Abort::message(FAILED, "unreadable_objects", &[&error.to_string()]))
 }
 
 /// Returns the text of `claim`. A claim that exists keeps its size if Kubernetes cannot change it.
-fn claim_with_possible_size(
-    shell: &mut Shell<'_>,
-    claim: &Document,
-    running: &Objects,
-) -> Result<String, Abort> {
+fn claim_with_possible_size(claim: &Document, running: &Objects) -> Result<String> {
     const SIZE: &str = "/spec/resources/requests/storage";
     let name = name_of(&claim.object);
     let wanted = text_at(&claim.object, SIZE);
     let present = running.get("PersistentVolumeClaim", name).map_or("", |it| text_at(it, SIZE));
     let trial = ["kubectl", "apply", "--dry-run=server", "-f", "-"];
-    if present.is_empty() || present == wanted || shell.capture(&claim.text, &trial)?.is_success {
+    if present.is_empty() || present == wanted || shell::capture(&claim.text, &trial).is_ok() {
         return Ok(claim.text.clone());
     }
-    shell.warn("claim_keeps_size", &[name, present, wanted])?;
+    shell::warn("claim_keeps_size", &[name, present, wanted])?;
     Ok(claim.text.replace(&format!(" storage: {wanted}\n"), &format!(" storage: {present}\n")))
-}
-
-/// Joins the texts of several documents.
-fn joined(texts: impl IntoIterator<Item: AsRef<str>>) -> String {
-    crate::join(texts, "---\n")
 }

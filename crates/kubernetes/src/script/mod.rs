@@ -1,31 +1,38 @@
 //! The decisions of `deploy-paxos-k8s.sh`.
 //!
 //! The script renders the overlay, and then starts `paxosd deploy-steps` as a coprocess. That
-//! process may run in a container without a network, so it touches nothing itself. It asks the
-//! script to call kubectl and to print messages, which the script has in two languages.
+//! process may run in a container without a network, so the script runs kubectl for it. The script
+//! also has the image, and the messages in two languages.
 //!
-//! - `shell` is the protocol, whose other end is `scripts/lib/steps.sh`.
+//! - `shell` is the pipe, whose other end is `scripts/lib/steps.sh`. `kubectl` makes calls over it.
 //! - `manifests` sorts the rendered documents.
-//! - `change` finds out what the manifests change. `refusals` stops at a change that would do harm,
-//!   and `display` shows the plan. Nothing has changed up to then.
-//! - `rollout` performs the planner's steps, and `waiting` handles the time between them.
+//! - `change` and `pods` find out what the manifests change. `refusals` stops at a change that
+//!   would do harm, and `display` shows the plan. Nothing has changed up to then.
+//! - `rollout` performs the planner's steps, and `waiting` handles the time between them. `records`
+//!   stores what later runs need to know.
 //! - `controller` pauses the controller during the run, and updates it at the end.
 
 mod change;
 mod controller;
 mod display;
+mod kubectl;
 mod manifests;
+mod pods;
+mod records;
 mod refusals;
 mod rollout;
 mod shell;
 mod waiting;
 
-use std::io::{self, BufRead, Write};
+use std::io;
 use std::time::Duration;
 
 use self::change::Change;
 use self::rollout::Rollout;
-use self::shell::{Abort, Shell};
+use self::shell::Abort;
+
+/// The pause before the next observation, while the script waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The options of the script that matter for its decisions.
 #[derive(Debug, Clone)]
@@ -53,46 +60,36 @@ pub struct Options {
     pub removable: Vec<String>,
 }
 
-/// Runs one deployment. `requests` goes to the script, and `replies` comes from it.
+/// Runs one deployment for the script at the other end of standard input and output.
 ///
 /// # Errors
-/// When the script has ended. It does so whenever the deployment fails, after printing why.
-pub async fn run(
-    options: &Options,
-    replies: &mut dyn BufRead,
-    requests: &mut dyn Write,
-) -> io::Result<()> {
-    let mut shell = Shell::new(replies, requests, &options.namespace);
-    match Box::pin(deploy(&mut shell, options)).await {
-        Ok(()) => shell.finish(),
-        Err(abort) => shell.abort(abort),
-    }
+/// When the script has ended. It does so whenever a command fails, after printing why.
+pub async fn run(options: &Options) -> io::Result<()> {
+    shell::finish(Box::pin(deploy(options)).await)
 }
 
-async fn deploy(shell: &mut Shell<'_>, options: &Options) -> Result<(), Abort> {
-    let mut change = Change::find(shell, options).await?;
-    refusals::check_change(shell, &change)?;
-    let mut rollout = Rollout::begin(shell, &change).await?;
-    refusals::check_pods(shell, &change, rollout.observed())?;
-    let existing = change.existing_nodes();
-    shell.run_with("examine_image", &existing)?;
-    rollout.find_outdated(shell, &change)?;
-    display::show_plan(shell, &change, &rollout)?;
+async fn deploy(options: &Options) -> shell::Result {
+    let change = Change::find(options).await?;
+    change.check()?;
+    let mut rollout = Rollout::begin(&change).await?;
+    change.check_pods(&rollout.observed)?;
+    let [image, source] = rollout.running_image();
+    shell::run(&["examine_image", image, source])?;
+    rollout.find_outdated();
+    rollout.show_plan()?;
     if options.is_dry_run {
-        shell.say("dry_run_ends", &[])?;
-        return Err(Abort::Exit(0));
+        shell::say("dry_run_ends", &[])?;
+        return Err(Abort::exit(0));
     }
-    shell.run(&["prepare_change"])?;
+    shell::run(&["prepare_change"])?;
     // The build has made the id of the image known.
-    rollout.find_outdated(shell, &change)?;
-    change.has_controller = controller::pause(shell, options).await?;
+    rollout.find_outdated();
+    rollout.lease_renewal = controller::pause(&change).await?;
     // This is the first change, because a pod that restarts may get the new image from now on.
-    shell.run(&["deliver_image"])?;
-    shell.run(&["heading", "step_apply"])?;
-    rollout.run(shell, &change).await?;
-    controller::update(shell, &change).await?;
+    shell::run(&["deliver_image"])?;
+    shell::run(&["heading", "step_apply"])?;
+    rollout.run().await?;
+    controller::update(&rollout).await?;
     let with_volume = change.removed.iter().filter(|name| change.claimed.contains(*name));
-    let mut words = vec!["show_result", change.scheme];
-    words.extend(with_volume.map(String::as_str));
-    shell.run(&words)
+    shell::run(&shell::words(&["show_result", change.scheme], with_volume))
 }

@@ -1,7 +1,6 @@
 //! `paxosd deploy-steps`: decides on the steps of `deploy-paxos-k8s.sh`, and sends them to that
 //! script through its standard output.
 
-use std::io;
 use std::time::Duration;
 
 use paxosd_kubernetes::script::{Options, run};
@@ -23,6 +22,5 @@ pub(crate) async fn deploy_steps(args: DeployStepsArgs) -> Result<(), Failure> {
         lost: args.without,
         removable: args.remove,
     };
-    let outcome = run(&options, &mut io::stdin().lock(), &mut io::stdout().lock()).await;
-    outcome.map_err(|_| Failure::new(Exit::Error, ""))
+    run(&options).await.map_err(|_| Failure::new(Exit::Error, ""))
 }

@@ -1,15 +1,9 @@
 //! `paxosd diff`: shows what running nodes would do with an edited configuration.
-//!
-//! With `--objects`, it compares Kubernetes objects instead, and prints one tab-separated record
-//! for each effect. The deploy scripts of earlier releases read these records.
 
 use std::path::Path;
 
 use paxosd_config::{Config, ConfigErrors, Env, Origin};
 use paxosd_kubernetes::edit::{Edit, EditedNode, NodeChange};
-use paxosd_kubernetes::effects::{Effect, PodEffect, effects_between};
-use paxosd_kubernetes::objects::Objects;
-use paxosd_survey::capacity::size;
 
 use crate::args::DiffArgs;
 use crate::output::exit::{Exit, Failure};
@@ -17,10 +11,6 @@ use crate::output::{self, printable};
 
 /// Prints a line for each change. Fails if the nodes would refuse the edit.
 pub(crate) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
-    if args.objects {
-        let effects = effects_between(&load_objects(&args.old)?, &load_objects(&args.new)?);
-        return output::print_line(&effects.iter().map(record_of).collect::<Vec<_>>().join("\n"));
-    }
     let old = load_config_or_config_map(&args.old, env)?;
     let new = load_config_or_config_map(&args.new, env)?;
     let edit = Edit::between(&old, &new).map_err(|errors| {
@@ -54,40 +44,6 @@ fn lines_for_scripts(edit: &Edit, new: &Config) -> Vec<String> {
         }
     }
     lines
-}
-
-fn record_of(effect: &Effect) -> String {
-    let (pod, effect) = match effect {
-        Effect::Publishes(way) => return format!("publishes\t{way}"),
-        Effect::Unlisted(names) => return format!("unlisted\t{}", names.join(" ")),
-        Effect::Pod(pod, effect) => (pod, effect),
-    };
-    match effect {
-        PodEffect::Runs(node, scheme) => {
-            format!("node\t{pod}\t{}\t{}\t{}\t{scheme}", node.name, node.id, node.role)
-        }
-        PodEffect::Restarts(fields) => format!("restart\t{pod}\t{}", fields.join(", ")),
-        PodEffect::Weakens(feature) => format!("weakens\t{pod}\t{feature}"),
-        PodEffect::Demands(feature) => format!("demands\t{pod}\t{feature}"),
-        PodEffect::Unreadable(why) => format!("unreadable\t{pod}\t{}", printable(why)),
-        PodEffect::Splits => format!("splits\t{pod}"),
-        PodEffect::FixedPort => format!("fixed_port\t{pod}"),
-        PodEffect::WrongPort => format!("wrong_port\t{pod}"),
-        PodEffect::NeedsSecret(secret) => format!("secret\t{pod}\t{secret}"),
-        PodEffect::LacksMemory(shortage) => format!(
-            "memory\t{pod}\t{}\t{}\t{}",
-            size(shortage.needed_bytes),
-            size(shortage.limit_bytes),
-            shortage.is_worse
-        ),
-    }
-}
-
-fn load_objects(path: &Path) -> Result<Objects, Failure> {
-    let act = format!("read {}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::io(&act, &error))?;
-    Objects::parse(&text)
-        .map_err(|error| Failure::new(Exit::Error, format!("cannot {act}: {error}")))
 }
 
 /// Reads a configuration, or the one in a `ConfigMap`.

@@ -3,20 +3,22 @@
 //! Each action can be repeated, and updates the ledger last. So after a crash, the core decides on
 //! the same action again, which then does what is left.
 
-use std::time::SystemTime;
-
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::rollout::{Action, Identity, Ledger, Names, Stage};
 use paxosd_core::types::Role;
 use serde_json::Value;
 
-use super::api::{Api, ApiError, Kind};
+use super::client::Client;
 use super::round::{FIRST_CLAIM_ANNOTATION, RESTARTED_FOR_ANNOTATION, Round, is_generated};
 use super::routes;
 use super::template::{Disagreement, derive};
+use crate::actions::{self, annotate_template, belongs_to};
+use crate::api::{ApiError, Call, Kubernetes as _};
 use crate::join;
-use crate::json::{kind_of, name_of, set, text_at, value_at};
+use crate::json::{kind_of, name_of, set, value_at};
 use crate::objects::{Objects, Pod};
+
+const BUDGET: &str = "PodDisruptionBudget";
 
 /// Why an action was not completed. The text is the reason in the report.
 #[derive(Debug, thiserror::Error)]
@@ -45,31 +47,35 @@ pub(super) enum ActionError {
 }
 
 /// Performs `action`, on which the core has decided in `round`.
-pub(super) async fn perform(api: &Api, action: &Action, round: &Round) -> Result<(), ActionError> {
+pub(super) async fn perform(
+    api: &Client,
+    action: &Action,
+    round: &Round,
+) -> Result<(), ActionError> {
     let Some(config) = round.config() else { return Ok(()) };
-    let actions = Actions { api, round, config };
+    let execution = Execution { api, round, config };
     match action {
-        Action::Accept(ledger) => Ok(actions.store(ledger).await?),
-        Action::Create(names) => actions.create_first(names).await,
-        Action::Restart(name) => Ok(actions.restart(name).await?),
-        Action::Stop(name) => Ok(actions.stop(name).await?),
+        Action::Accept(ledger) => Ok(execution.store(ledger).await?),
+        Action::Create(names) => execution.create_first(names).await,
+        Action::Restart(name) => Ok(execution.restart(name).await?),
+        Action::Stop(name) => Ok(execution.stop(name).await?),
         Action::Report(_) => Ok(()),
     }
 }
 
 /// What every action needs.
-struct Actions<'r> {
-    api: &'r Api,
+struct Execution<'r> {
+    api: &'r Client,
     round: &'r Round,
     /// The file in the `ConfigMap`.
     config: &'r Config,
 }
 
-impl Actions<'_> {
+impl Execution<'_> {
     /// Stores the file as the accepted one, with `ledger`.
     async fn store(&self, ledger: &Ledger) -> Result<(), ApiError> {
         let object = self.round.accepted.updated(self.config, ledger, &self.round.env);
-        self.api.write(Kind::CONFIG_MAP, &object).await.map(drop)
+        self.api.call(Call::Write(&object)).await.map(drop)
     }
 
     fn ledger(&self) -> Ledger {
@@ -79,7 +85,7 @@ impl Actions<'_> {
     /// Creates the first of the nodes `names` that can be created.
     async fn create_first(&self, names: &Names) -> Result<(), ActionError> {
         let mut objects = self.round.objects.clone();
-        objects.extend(self.api.list(Kind::SERVICE, "").await?);
+        objects.extend(self.api.call(Call::List(&["Service"], "")).await?);
         let mut errors = Vec::new();
         for node in self.config.nodes.iter().filter(|node| names.contains(&node.name)) {
             match self.create(node, &objects).await {
@@ -108,14 +114,14 @@ impl Actions<'_> {
         }
         // The Deployment is created last, so everything else exists if it does.
         if objects.get("Deployment", &node.name).is_none() {
-            for (kind, object) in self.new_objects(node, &siblings, objects).await? {
+            for object in self.new_objects(node, &siblings, objects).await? {
                 if let Some(object) = unless_created(object, &node.name, objects)? {
-                    self.api.write(kind, &object).await?;
+                    self.api.call(Call::Write(&object)).await?;
                 }
             }
         }
-        self.update_each(Kind::INGRESS, |it| routes::add_paths(it, &siblings, &node.name)).await?;
-        self.update_each(Kind::BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
+        self.update_each("Ingress", |it| routes::add_paths(it, &siblings, &node.name)).await?;
+        self.update_each(BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
         ledger.mark_created(&node.name, Identity { id: node.id, role: node.role });
         Ok(self.store(&ledger).await?)
     }
@@ -126,7 +132,7 @@ impl Actions<'_> {
         node: &NodeConfig,
         siblings: &[&str],
         objects: &Objects,
-    ) -> Result<Vec<(Kind, Value)>, ActionError> {
+    ) -> Result<Vec<Value>, ActionError> {
         let copy = |kind: &'static str, suffix: &str| {
             let original = |name: &'_ &str| objects.get(kind, &format!("{name}{suffix}"));
             let originals: Vec<_> =
@@ -138,11 +144,11 @@ impl Actions<'_> {
         };
         let no_original = || ActionError::NoOriginal(node.name.clone());
         let deployment = copy("Deployment", "")?.ok_or_else(no_original)?;
-        let mut new = vec![(Kind::SERVICE, copy("Service", "")?.ok_or_else(no_original)?)];
+        let mut new = vec![copy("Service", "")?.ok_or_else(no_original)?];
         if Pod::of(&deployment).has_claim() {
             let mut claim = copy("PersistentVolumeClaim", "-data")?.ok_or_else(no_original)?;
             set(&mut claim, &["metadata", "annotations", FIRST_CLAIM_ANNOTATION], "true");
-            new.push((Kind::CLAIM, claim));
+            new.push(claim);
         }
         let pods = || siblings.iter().filter_map(|name| objects.pod(name));
         let is_shared =
@@ -150,46 +156,30 @@ impl Actions<'_> {
         let own: Vec<&str> =
             Pod::of(&deployment).required_secrets().filter(|it| !is_shared(it)).collect();
         for secret in own {
-            if self.api.get(Kind::SECRET, secret).await?.is_none() {
+            if self.api.call(Call::Get("Secret", secret)).await?.is_empty() {
                 return Err(missing_secret(node, secret, &self.round.namespace));
             }
         }
-        new.push((Kind::DEPLOYMENT, deployment));
+        new.push(deployment);
         Ok(new)
     }
 
-    /// Changes the pod template, as `kubectl rollout restart` does. Deleting the pod instead would
-    /// start its successor while it still runs.
     async fn restart(&self, name: &str) -> Result<(), ApiError> {
         let Some(deployment) = self.round.objects.get("Deployment", name) else { return Ok(()) };
         let mut deployment = deployment.clone();
-        let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        for (key, value) in [
-            ("kubectl.kubernetes.io/restartedAt", now),
-            (RESTARTED_FOR_ANNOTATION, self.round.file_digest()),
-        ] {
-            set(&mut deployment, &["spec", "template", "metadata", "annotations", key], value);
-        }
-        self.api.write(Kind::DEPLOYMENT, &deployment).await.map(drop)
+        annotate_template(&mut deployment, RESTARTED_FOR_ANNOTATION, &self.round.file_digest());
+        actions::restart(self.api, deployment).await
     }
 
-    /// Deletes the Deployment of the node `name` first, and then its Ingress paths and its Service.
-    /// If somebody restores the node's line meanwhile, the node either still has all its objects,
-    /// or is reported as deleted.
+    /// Deletes the node `name`, and the ways that lead to it.
     async fn stop(&self, name: &str) -> Result<(), ApiError> {
         let objects = &self.round.objects;
-        if let Some(deployment) = objects.get("Deployment", name) {
-            if let Some(successor) = self.successor(Pod::of(deployment).role()) {
-                self.update_each(Kind::SERVICE, |it| routes::redirect(it, name, successor)).await?;
-            }
-            self.api.delete(Kind::DEPLOYMENT, deployment).await?;
+        if let Some(successor) = objects.pod(name).and_then(|pod| self.successor(pod.role())) {
+            self.update_each("Service", |it| routes::redirect(it, name, successor)).await?;
         }
-        self.update_each(Kind::INGRESS, |it| routes::remove_paths(it, name)).await?;
-        self.update_each(Kind::BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
-        let service = self.api.get(Kind::SERVICE, name).await?;
-        if let Some(service) = service.filter(|service| belongs_to(service, name)) {
-            self.api.delete(Kind::SERVICE, &service).await?;
-        }
+        actions::delete_node(self.api, objects, name).await?;
+        self.update_each("Ingress", |it| routes::remove_paths(it, name)).await?;
+        self.update_each(BUDGET, |it| routes::adapt_budget(it, self.config)).await?;
         let mut ledger = self.ledger();
         if self.round.has_unused_claim(name) {
             ledger.forget(name);
@@ -209,11 +199,11 @@ impl Actions<'_> {
     /// Writes each object of `kind` for which `change` returns a new version.
     async fn update_each(
         &self,
-        kind: Kind,
+        kind: &str,
         change: impl Fn(&Value) -> Option<Value>,
     ) -> Result<(), ApiError> {
-        for object in self.api.list(kind, "").await?.iter().filter_map(change) {
-            self.api.write(kind, &object).await?;
+        for object in self.api.call(Call::List(&[kind], "")).await?.iter().filter_map(change) {
+            self.api.call(Call::Write(&object)).await?;
         }
         Ok(())
     }
@@ -239,12 +229,6 @@ fn unless_created(
         set(&mut service, &["spec", "ports"], ports.clone());
         service
     }))
-}
-
-/// Returns whether `object` has the labels of the node `name`.
-fn belongs_to(object: &Value, name: &str) -> bool {
-    text_at(object, "/metadata/labels/app") == name
-        && !text_at(object, "/metadata/labels/role").is_empty()
 }
 
 /// Returns the error for a missing Secret, with the commands that create a node's certificate.
