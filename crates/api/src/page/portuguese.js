@@ -122,6 +122,10 @@ export const FINDINGS = {
             `${because(nodes, "não vota", "não votam")}.`,
         start(nodes),
     ],
+    no_spare_node: (nodes) => [
+        `O cluster deixará de atender se falhar um destes nós: ${all(nodes)}.`,
+        "Mantenha pelo menos três acceptors, e dois nós de cada um dos outros papéis.",
+    ],
     acceptor_not_voting: (nodes) => [
         `${all(nodes)} não vota. Abra o nó para ver o motivo.`,
         "Se o diretório foi trocado, ponha o certo de volta. Se ele se perdeu, inicie o acceptor " +

@@ -24,7 +24,7 @@ impl ClusterView<'_> {
     /// Must run after `check_setup`, because it may replace the advice of `config_refused`.
     pub(super) fn check_controller(&self, found: &mut Findings) {
         let Some(report) = self.newest_controller_report() else { return };
-        found.confirmed.extend(self.few_acceptors_finding());
+        found.confirmed.extend(self.no_spare_finding());
         if report.age_s > HEARTBEAT_AGE_MAX_S {
             return found.confirmed.push(stopped_finding(report));
         }
@@ -80,15 +80,24 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Reports that an edit has left too few acceptors to survive the failure of one.
-    fn few_acceptors_finding(&self) -> Option<Finding> {
+    /// Reports the roles that cannot lose a node. A cluster that has never had more than two
+    /// acceptors is taken to be small on purpose.
+    fn no_spare_finding(&self) -> Option<Finding> {
+        let voters: Vec<_> = self.voting_acceptors().collect();
+        let has_spare_vote = voters.len() > self.quorum.need;
         let is_edited =
             self.nodes.iter().any(|it| it.state().is_some_and(|it| it.epoch_number > 1));
-        let voters: Vec<_> = self.voting_acceptors().collect();
-        let text = "If one acceptor fails, nothing can be written.".to_owned();
-        (is_edited && (1..=self.quorum.need).contains(&voters.len())).then(|| {
-            finding(Kind::NoSpareAcceptor, &voters, text, "Keep at least three acceptors.")
-        })
+        let only_node =
+            |role| Vec::from_iter(self.with_role(role)).try_into().ok().map(|[it]: [_; 1]| it);
+        let mut needed = Vec::from_iter(only_node(Role::Proposer));
+        needed.extend(voters.into_iter().filter(|_| !has_spare_vote));
+        needed.extend([Role::Learner, Role::Client].into_iter().filter_map(only_node));
+        let mut roles: Vec<_> = needed.iter().map(|node| node.target.role.as_str()).collect();
+        roles.dedup();
+        let text = format!("If one {} fails, the cluster stops serving.", roles.join(" or "));
+        let advice = "Keep at least three acceptors, and two nodes of each other role.";
+        let is_news = !needed.is_empty() && (is_edited || has_spare_vote);
+        is_news.then(|| finding(Kind::NoSpareNode, &needed, text, advice))
     }
 
     /// Returns the newest report of the controller, unless the controller has stopped.

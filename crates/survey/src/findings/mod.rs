@@ -128,6 +128,8 @@ kinds! {
     MachineDown = "machine_down", Warning;
     /// Exactly a quorum of acceptors is left, so one more failure would stop writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
+    /// Under the Kubernetes controller, an edit has left a role that cannot lose a node.
+    NoSpareNode = "no_spare_node", Warning;
     /// A member does not respond, and the configuration does not list it.
     MemberUnlisted = "member_unlisted", Warning;
     /// An acceptor runs but does not vote.

@@ -452,6 +452,24 @@ fn the_newest_report_of_the_controller_counts() {
 }
 
 #[test]
+fn under_the_controller_each_role_without_a_spare_node_is_named() {
+    let edited = |removed: &[&str], epoch_number| {
+        let mut nodes = with_controller(healthy(), "client1", "applied", 0);
+        nodes.retain(|node| !removed.contains(&node.target.name.as_str()));
+        let nodes = with(nodes, "proposer1", |node| {
+            node.result.as_mut().unwrap().state.epoch_number = epoch_number;
+        });
+        let found = found(&nodes).into_iter().filter(|it| it.kind == Kind::NoSpareNode.word());
+        found.map(|it| it.text).collect::<String>()
+    };
+    let text = |roles: &str| format!("If one {roles} fails, the cluster stops serving.");
+    assert_eq!(edited(&["proposer2", "proposer3"], 1), text("proposer"));
+    assert_eq!(edited(&["acceptor3", "learner2"], 2), text("acceptor or learner"));
+    assert_eq!(edited(&["acceptor3", "learner2"], 1), "");
+    assert_eq!(edited(&["proposer3"], 2), "");
+}
+
+#[test]
 fn the_controller_comes_first_and_no_advice_carries_out_a_rejected_file() {
     let mut findings = found(&with_controller(without(&["client2"]), "client1", "rejected", 0));
     findings.sort_by_key(Finding::order);
