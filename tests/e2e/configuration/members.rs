@@ -232,6 +232,19 @@ fn an_edit_that_reaches_the_proposers_one_by_one_ends_in_one_change() {
 }
 
 #[test]
+fn a_proposer_that_has_just_restarted_is_pinned_if_the_command_succeeds() {
+    let mut cluster = Cluster::ten();
+    for name in ["proposer2", "proposer3"].repeat(3) {
+        cluster.kill9(name);
+        cluster.start_node(name);
+        let lead = format!("members lead {name}");
+        cluster.poll("the command succeeds", || (run(&cluster, &lead).0 == 0).then_some(()));
+        let metrics = done(&cluster, &format!("get {name} /metrics"));
+        assert!(metrics.contains("\npaxosd_leader_pinned 1\n"), "{name} is not pinned");
+    }
+}
+
+#[test]
 fn the_leader_moves_to_each_machine_and_no_write_fails() {
     let mut cluster = Cluster::machines_with(|config| config.api.admin_calls = true);
     let load = Load::start(&cluster, "value", 2);
