@@ -21,6 +21,8 @@ source "$root/scripts/lib/image.sh"
 source "$root/scripts/lib/manifests.sh"
 # shellcheck source=scripts/lib/volumes.sh
 source "$root/scripts/lib/volumes.sh"
+# shellcheck source=scripts/lib/controller.sh
+source "$root/scripts/lib/controller.sh"
 # shellcheck source=scripts/lib/steps.sh
 source "$root/scripts/lib/steps.sh"
 

@@ -79,6 +79,7 @@ message docker_silent 'Docker does not answer: %s
   Para iniciá-lo:           sudo service docker start
   Você está no grupo dele?  groups'
 message kubernetes_silent 'Kubernetes does not answer: %s' 'o Kubernetes não responde: %s'
+message call_refused 'Kubernetes refuses a call: %s' 'o Kubernetes recusa uma chamada: %s'
 message other_context 'kubectl talks to "%s", not to minikube.
   For Minikube:         kubectl config use-context minikube
   For another cluster:  use --registry and --overlay' \
@@ -393,8 +394,8 @@ message old_volume 'the new node %s needs an empty volume, but an old one exists
   %s'
 message no_certificate 'the new node %s needs its certificate in the Secret %s; see docs/operate/kubernetes.md, "Certificates for new nodes"' \
     'o novo nó %s precisa do seu certificado no Secret %s; veja docs/operate/kubernetes.md, "Certificates for new nodes"'
-message few_acceptors 'fewer than three acceptors stay: if one fails, nothing can be written' \
-    'restam menos de três acceptors: se um falhar, nada poderá ser escrito'
+message no_spare 'the cluster will stop serving if one node of these roles fails: %s' \
+    'o cluster deixará de atender se falhar um nó destes papéis: %s'
 message not_in_pods 'this file cannot work in the pods: %s' 'este arquivo não funciona nos pods: %s'
 message move_alone 'change the address of %s in one run, and add or remove nodes in another' \
     'mude o endereço de %s em uma execução, e adicione ou remova nós em outra'

@@ -38,7 +38,24 @@ run_the_script_with_a_stale_file() {
     reaches applied
     deploy 4
     expect 'would undo that: learner.retain_values'
+    refusal=$output
     soon 'retain_values: 1000000 ' kubectl get configmap paxos-config -n paxos -o yaml
+}
+
+# The script's restart must not change what `kubectl apply` regards as its own fields.
+restart_once_and_keep_a_variable() {
+    local before
+    kubectl set env -n paxos deployment/client1 OURS=kept
+    kubectl rollout status -n paxos deployment/client1
+    shown "$(grep -o 'kubectl get configmap.*' <<<"$refusal")"
+    sed -i 's/^  format: text /  format: json /' config/cluster.yaml
+    deploy 0
+    before=$(pods)
+    deploy 0
+    [[ $(pods) == "$before" ]] || fail 'a node has restarted again'
+    soon OURS=kept kubectl set env -n paxos deployment/client1 --list
+    kubectl set env -n paxos deployment/client1 OURS-
+    reaches applied
 }
 
 paste_the_manuals_line_beside_a_quota() {
@@ -94,6 +111,8 @@ apply_an_old_file() {
     kubectl apply -f k8s/base/01-configmap.yaml
     reaches rejected 'return to the last accepted file'
     all_say 'return to the last accepted file' 'Start learner|the same file|the DNS'
+    deploy 4
+    expect 'return to the last accepted file'
     follow_advice
     reaches applied
 }
@@ -117,13 +136,14 @@ delete_claims() {
     expect "pods end: ${claims[*]}"
     ! output=$(./cleanup-paxos-k8s.sh --keep-data --yes 2>&1) || fail "the cleanup has run: $output"
     expect "pods end: ${claims[*]}"
-    edit 's/^      format: text /      format: json /'
+    edit 's/^      format: json /      format: text /'
     reaches waiting 'The edit waits for'
     [[ -z $(comm -23 - <(pods) <<<"$before") ]] || fail 'a pod has ended'
     kubectl get pvc -n paxos "${claims[@]}"
 }
 
 run_the_script_with_a_stale_file
+restart_once_and_keep_a_variable
 paste_the_manuals_line_beside_a_quota
 edit_while_the_controller_is_down
 remove_an_acceptor_beside_a_stopped_one

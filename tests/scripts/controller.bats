@@ -273,6 +273,54 @@ YAML
     refused 0 'log.format' --dry-run
 }
 
+@test "without its record, the script takes each difference for somebody's edit" {
+    deploy
+    edit_setting "$STANDIN/running"
+    rm "$STANDIN/paxosd-file"
+    refused 4 'would undo that: election.timeout_ms'
+}
+
+@test "a file that the controller rejects is neither carried out nor fetched" {
+    deploy
+    deploy
+    # The controller has accepted an edit, and then somebody has applied the old file.
+    sed -i 's/timeout_ms: 300 /timeout_ms: 777 /' "$STANDIN/stored/ConfigMap.paxos-accepted"
+    printf -- '---\n{"kind": "ConfigMap", "metadata": {"name": "paxos-controller"}, "data": %s}\n' \
+        "{\"state\": \"rejected\", \"heartbeat\": \"1\", \"file\": \"$(kubectl get configmap paxos-controller -o '{.data.file}')\"}" \
+        >"$STANDIN/stored/ConfigMap.paxos-controller"
+    printf '%s |rejected|it is an old file' "$(date +%s)" >"$STANDIN/controller_report"
+    refused 4 'kubectl get configmap paxos-accepted'
+    [[ $output == *'it is an old file'*'would undo that: election.timeout_ms'* ]]
+    # The controller also rejects what an unfinished run has written, such as new ports.
+    printf -- '--overlay minikube' >"$STANDIN/paxosd-earlier"
+    refused 0 'stay as they are' --dry-run
+}
+
+@test "a removed node returns with its volume if nothing else changes" {
+    deploy
+    sed -i '/name: learner2,/d' config/cluster.yaml
+    sed -i 's/,"learner2"//' "$STANDIN/members"
+    run deploy
+    [[ $status -eq 0 && $output == *'if one node of these roles fails: learner'* ]]
+    cp "$ROOT/config/cluster.yaml" config/
+    refused 0 'add: learner2' --dry-run
+    edit_setting config/cluster.yaml
+    refused 4 'needs an empty volume'
+}
+
+@test "a planner that ignores signals, as in a container, ends with the script" {
+    printf '#!/usr/bin/env bash\ntrap "" INT TERM\nexec %q "$@"\n' "$PAXOSD_BIN" >"$STANDIN/paxosd"
+    chmod +x "$STANDIN/paxosd"
+    deploy
+    edit_setting config/cluster.yaml
+    printf 'paxosd_config_refused 1\n' >"$STANDIN/metrics.client2"
+    PAXOSD_BIN=$STANDIN/paxosd start_deploy --timeout 99999
+    until_true 60 grep -q 'Waiting until the file is in force' output
+    kill -INT -- "-$group"
+    until_true 60 is_group_empty
+    [ -z "$(holder)" ]
+}
+
 # bats test_tags=sample
 @test "the script restarts no node whose volume claim is being deleted" {
     deploy

@@ -65,3 +65,20 @@ pub(crate) fn collections_of(kinds: &[&str]) -> String {
     let plural = |kind: &&str| kind.to_lowercase() + if kind.ends_with('s') { "es" } else { "s" };
     crate::join(kinds.iter().map(plural), ",")
 }
+
+/// Returns the path of the URL for the objects of `kind` in `namespace`.
+pub(crate) fn collection_path(kind: &str, namespace: &str) -> String {
+    let version = api_version_of(kind);
+    let root = if version.contains('/') { "apis" } else { "api" };
+    format!("/{root}/{version}/namespaces/{namespace}/{}", collections_of(&[kind]))
+}
+
+pub(crate) fn api_version_of(kind: &str) -> &'static str {
+    match kind {
+        "Deployment" => "apps/v1",
+        "Ingress" => "networking.k8s.io/v1",
+        "Lease" => "coordination.k8s.io/v1",
+        "PodDisruptionBudget" => "policy/v1",
+        _ => "v1",
+    }
+}

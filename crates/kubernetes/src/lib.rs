@@ -53,8 +53,8 @@ const IMAGE_ANNOTATION: &str = "paxosd-image";
 /// The same for the id of the sources from which that image was built.
 const SOURCE_ANNOTATION: &str = "paxosd-source";
 
-/// With fewer acceptors, the failure of one stops all writes.
-const SAFE_ACCEPTORS_MIN: usize = 3;
+/// The annotation in which `kubectl apply` remembers the fields that it manages.
+const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The clock that the planner is given. It is monotonic, and starts at the time since 1970, so that
 /// a stored instant has about the same meaning in the next process.

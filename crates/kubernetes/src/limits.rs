@@ -61,6 +61,16 @@ pub fn disruption_budget(role: Role, count: usize) -> Value {
     }
 }
 
+/// Returns the roles in which the failure of one node stops the cluster.
+pub(crate) fn roles_without_spare(config: &Config) -> Vec<&'static str> {
+    let lacks_spare = |role: &Role| {
+        let count = config.with_role(*role).count();
+        count > 0 && disruption_budget(*role, count) == 0
+    };
+    let roles = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
+    roles.into_iter().filter(lacks_spare).map(Role::as_str).collect()
+}
+
 /// Returns an error for the first host or file that `edit` sets in `config`, and that no pod in
 /// `namespace` could find.
 pub(crate) fn unreachable_value(

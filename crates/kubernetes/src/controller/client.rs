@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
-use crate::api::{ApiError, Call, Kubernetes, collections_of};
+use crate::api::{ApiError, Call, Kubernetes, api_version_of, collection_path};
 use crate::json::{array_at_mut, kind_of, name_of, set, text_at, version_of};
 
 /// How long a read may take.
@@ -85,10 +85,7 @@ impl Client {
         call: Call<'_>,
         kind: &str,
     ) -> Result<hyper::Request<Vec<u8>>, request::Error> {
-        let (version, namespace) = (api_version_of(kind), self.namespace());
-        let root = if version.contains('/') { "apis" } else { "api" };
-        let path = format!("/{root}/{version}/namespaces/{namespace}/{}", collections_of(&[kind]));
-        let collection = Request::new(path);
+        let collection = Request::new(collection_path(kind, self.namespace()));
         match call {
             Call::Get(_, name) => collection.get(name, &GetParams::default()),
             Call::List(_, selector) => collection.list(&ListParams::default().labels(selector)),
@@ -150,15 +147,5 @@ impl Kubernetes for Client {
             }
         };
         Ok([self.send(call, kind).await?].into_iter().filter(Value::is_object).collect())
-    }
-}
-
-fn api_version_of(kind: &str) -> &'static str {
-    match kind {
-        "Deployment" => "apps/v1",
-        "Ingress" => "networking.k8s.io/v1",
-        "Lease" => "coordination.k8s.io/v1",
-        "PodDisruptionBudget" => "policy/v1",
-        _ => "v1",
     }
 }

@@ -1,14 +1,16 @@
 //! Says in words what the controller does or waits for, and what a person can do about it.
 
+use paxosd_config::Config;
 use paxosd_core::rollout::{Action, Names, Obstacle, Outcome, PodState, Reuse, Stage, Wait};
 
 use super::OWN_POD;
 use super::report::State;
 use super::round::{Round, image_of};
 use crate::accepted::ACCEPTED;
+use crate::limits::roles_without_spare;
 use crate::objects::Pod;
 use crate::workload::Workload;
-use crate::{CONFIG_MAP, CONTROLLER, SAFE_ACCEPTORS_MIN, join};
+use crate::{CONFIG_MAP, CONTROLLER, join};
 
 /// Returns the state and the reason to report for `action`, if that action succeeds.
 pub(super) fn describe(action: &Action, round: &Round) -> (State, String) {
@@ -61,11 +63,8 @@ fn describe_applied(round: &Round) -> String {
     let mut unused = round.objects.claimed_nodes();
     let removed = round.accepted.ledger.as_ref().map(|it| it.at_stage(Stage::Removed));
     unused.retain(|name| removed.as_ref().is_some_and(|removed| removed.contains(name)));
-    let mut applied = format!("The file is in force, with {count} nodes.");
-    if round.config().is_some_and(|config| config.acceptors().len() < SAFE_ACCEPTORS_MIN) {
-        applied
-            .push_str(" If one acceptor fails, nothing can be written; three would survive that.");
-    }
+    let warning = round.config().and_then(describe_risk).map_or_default(|it| format!(" {it}"));
+    let applied = format!("The file is in force, with {count} nodes.{warning}");
     if unused.is_empty() {
         return applied;
     }
@@ -74,6 +73,12 @@ fn describe_applied(round: &Round) -> String {
         "{applied} The volumes of removed nodes are no longer needed. To delete them: {}",
         script_command(round, &format!("./cleanup-paxos-k8s.sh {options}"))
     )
+}
+
+/// Says so if the nodes of `config` would not survive the failure of one.
+pub(super) fn describe_risk(config: &Config) -> Option<String> {
+    let roles = roles_without_spare(config).join(" or ");
+    (!roles.is_empty()).then(|| format!("If one {roles} fails, the cluster stops serving."))
 }
 
 fn rejected(mistakes: &str, round: &Round) -> (State, String) {

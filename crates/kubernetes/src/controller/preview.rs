@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::client::{Client, ConnectError};
-use super::explain::describe_reuse;
+use super::explain::{describe_reuse, describe_risk};
 use super::round::Round;
 use crate::accepted::listing_of;
 use crate::edit::{Edit, NodeChange};
-use crate::{CONFIG_MAP, FILE_KEY, SAFE_ACCEPTORS_MIN, join};
+use crate::{CONFIG_MAP, FILE_KEY, join};
 
 /// Why there is no list of steps.
 #[derive(Debug, thiserror::Error)]
@@ -62,8 +62,6 @@ pub(super) async fn preview_with(api: &Client, file: &str) -> Result<String, Pre
     if steps.is_empty() {
         steps.push("the settings and the nodes stay as they are".to_owned());
     }
-    if config.acceptors().len() < SAFE_ACCEPTORS_MIN {
-        steps.push("warning: if one acceptor fails, nothing can be written".to_owned());
-    }
+    steps.extend(describe_risk(config));
     Ok(join(steps, "\n"))
 }

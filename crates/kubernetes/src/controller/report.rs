@@ -25,11 +25,11 @@ const REASON_CHARS_MAX: usize = 4000;
 
 /// The state of one version of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Report {
-    pub(super) state: State,
+pub(crate) struct Report {
+    pub(crate) state: State,
     reason: String,
     /// The digest of the file that the report is about.
-    pub(super) file: String,
+    pub(crate) file: String,
     /// The `resourceVersion` of the `ConfigMap` that the report is about. Unlike the digest,
     /// kubectl can compare it.
     version: String,
@@ -67,7 +67,7 @@ impl Report {
         Self { state, reason, file, version, since, heartbeat_s, confirmed, was_applied }
     }
 
-    pub(super) fn parse(config_map: &Value) -> Option<Self> {
+    pub(crate) fn parse(config_map: &Value) -> Option<Self> {
         let text = |pointer| text_at(config_map, pointer);
         Some(Self {
             state: State::ALL.into_iter().find(|state| state.word() == text("/data/state"))?,

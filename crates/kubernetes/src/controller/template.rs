@@ -13,13 +13,10 @@ use crate::actions::RESTARTED_AT_ANNOTATION;
 use crate::json::{
     annotation, array_at_mut, first_difference, kind_of, remove_fields, set, text_at, value_at,
 };
-use crate::{IMAGE_ANNOTATION, SOURCE_ANNOTATION};
+use crate::{IMAGE_ANNOTATION, LAST_APPLIED_ANNOTATION, SOURCE_ANNOTATION};
 
-/// The annotation in which `kubectl apply` remembers the fields that it manages. Without it, a
-/// later run of the script could not remove a field from the new object.
-const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-/// The annotations that a copy inherits, but in which the originals may differ.
+/// The annotations that a copy inherits, but in which the originals may differ. Without the first,
+/// a later run of the script could not remove a field from the new object.
 const UNCOMPARED_ANNOTATIONS: [&str; 3] =
     [LAST_APPLIED_ANNOTATION, IMAGE_ANNOTATION, SOURCE_ANNOTATION];
 

@@ -127,7 +127,9 @@ async fn an_edit_names_the_stopped_acceptor_that_it_needs() {
     fake.lock().edit(&without_node(&shipped_file(), "acceptor2"));
     reaches(&fake, "waiting", "acceptor1 is scaled to 0, and the edit needs it").await;
     fake.lock().change("deployments", "acceptor1", &["spec", "replicas"], 1.into());
-    reaches(&fake, "applied", "If one acceptor fails, nothing can be written").await;
+    reaches(&fake, "applied", "If one acceptor fails, the cluster stops serving").await;
+    fake.lock().edit(&without_node(&without_node(&shipped_file(), "acceptor2"), "learner2"));
+    reaches(&fake, "applied", "If one acceptor or learner fails").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,7 +191,7 @@ async fn a_preview_lists_the_steps_or_the_mistakes_and_writes_nothing() {
     let file = without_node(&with_learner3_for_learner1(), "acceptor3") + &line("client3", 12);
     let steps = preview(file.replace("heartbeat_ms: 50", "heartbeat_ms: 60")).await.unwrap();
     assert!(steps.starts_with("set election.heartbeat_ms: 50 -> 60\nadd client3\n"), "{steps}");
-    assert!(steps.contains("remove acceptor3\nwarning: if one acceptor fails"), "{steps}");
+    assert!(steps.contains("remove acceptor3\nIf one acceptor fails"), "{steps}");
     for (file, expected) in [
         (shipped_file(), "learner1 has had a volume"),
         (file.replace("heartbeat_ms:", "hartbeat_ms:"), "did you mean `heartbeat_ms`"),

@@ -6,21 +6,26 @@ use std::collections::BTreeSet;
 use paxosd_config::{Config, ConfigErrors, Env};
 use paxosd_core::rollout::{Desired, DesiredNode, FileChange, Names, Operator, PodState, Stage};
 use paxosd_core::types::Role;
+use paxosd_survey::ControllerState;
 
 use super::Options;
 use super::kubectl::Kubectl;
 use super::manifests::{Manifests, parse_objects};
 use super::pods::{PodChange, config_of_old_pod};
-use super::records::{DELETED_PODS_ANNOTATION, DEPLOYED_FILE_ANNOTATION, OWN_NODES_ANNOTATION};
+use super::records::{
+    DELETED_PODS_ANNOTATION, DEPLOYED_FILE_ANNOTATION, OWN_NODES_ANNOTATION,
+    UNFINISHED_RUN_ANNOTATION,
+};
 use super::shell::{self, Abort, FAILED, REFUSED, Result};
-use crate::CONFIG_MAP;
-use crate::accepted::{Accepted, parse_file};
+use crate::accepted::{Accepted, digest_of, parse_file};
 use crate::api::{Call, Kubernetes as _};
+use crate::controller::Report;
 use crate::edit::{Edit, NodeChange};
 use crate::json::{annotation, name_of, text_at};
 use crate::objects::{Objects, Pod};
 use crate::observer::{Placement, Responses};
 use crate::workload::Workload;
+use crate::{CONFIG_MAP, CONTROLLER, LAST_APPLIED_ANNOTATION};
 
 /// What one run of the script changes.
 #[derive(Debug)]
@@ -43,7 +48,7 @@ pub(super) struct Change<'o> {
     pub(super) config: Option<Config>,
     /// The difference from the file that the nodes or their kept volumes have, if they have one.
     pub(super) edit: Option<Edit>,
-    /// Whether the running `ConfigMap` has a mistake, so that the nodes run with an earlier file.
+    /// Whether the running `ConfigMap` has a mistake, so that the last accepted file counts.
     pub(super) is_broken: bool,
     /// The settings and nodes that somebody has edited in the `ConfigMap` since the script last
     /// wrote it, and that the new file changes again.
@@ -165,9 +170,12 @@ impl<'o> Change<'o> {
 
     /// Returns the nodes that the script has deployed.
     pub(super) fn own_nodes(&self) -> Vec<&str> {
-        let config_map = self.running.get("ConfigMap", CONFIG_MAP);
-        let names = config_map.and_then(|it| annotation(it, OWN_NODES_ANNOTATION));
-        names.unwrap_or_default().split_whitespace().collect()
+        self.note(OWN_NODES_ANNOTATION).split_whitespace().collect()
+    }
+
+    /// Returns an annotation of the running `ConfigMap`.
+    fn note(&self, key: &str) -> &str {
+        self.running.get("ConfigMap", CONFIG_MAP).and_then(|it| annotation(it, key)).unwrap_or("")
     }
 
     /// Returns the planner's goal.
@@ -244,10 +252,12 @@ impl<'o> Change<'o> {
             return Ok(());
         };
         let new = new.or_else(|errors| self.refuse_file(FAILED, &errors))?;
-        let deployed = Objects::parse(&shell::read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION]));
-        let deployed =
-            parse_file(deployed.unwrap_or_default().file().unwrap_or(""), &self.env).ok();
-        let running = parse_file(running_text, &self.env).ok();
+        let deployed = self.deployed_file();
+        let is_rejected = self.is_file_rejected();
+        if is_rejected {
+            shell::run(&["show_controller"])?;
+        }
+        let running = parse_file(running_text, &self.env).ok().filter(|_| !is_rejected);
         let (old, edit) = match running.as_ref().map(|old| Edit::between(old, &new)) {
             Some(Ok(edit)) => (running, Ok(edit)),
             Some(Err(errors)) if !self.has_pods() || self.is_file_accepted().await => {
@@ -261,9 +271,9 @@ impl<'o> Change<'o> {
             }
         };
         let edit = edit.or_else(|errors| self.refuse_file(REFUSED, &errors))?;
-        let live =
-            deployed.zip(old).and_then(|(deployed, old)| Edit::between(&deployed, &old).ok());
-        let undone = live.iter().flat_map(|live| edit.subjects_in_common(live));
+        let live = deployed.zip(old).and_then(|(first, old)| Edit::between(&first, &old).ok());
+        // Without a record, each difference may be somebody's edit.
+        let undone = edit.subjects_in_common(live.as_ref().unwrap_or(&edit)).into_iter();
         // `check_removed` has its own rule for the nodes that an edit has added.
         let removed = edit.names(NodeChange::Remove);
         self.undone = undone.filter(|it| !removed.contains(it)).map(str::to_owned).collect();
@@ -271,6 +281,23 @@ impl<'o> Change<'o> {
         self.edit = Some(edit);
         self.config = Some(new);
         Ok(())
+    }
+
+    /// Returns the file as the script has last deployed it, or else `kubectl apply`.
+    fn deployed_file(&self) -> Option<Config> {
+        let recorded = shell::read(&["packed_note_of", DEPLOYED_FILE_ANNOTATION]);
+        let manifest =
+            if recorded.is_empty() { self.note(LAST_APPLIED_ANNOTATION) } else { &recorded };
+        parse_file(Objects::parse(manifest).ok()?.file()?, &self.env).ok()
+    }
+
+    /// Returns whether the controller rejects the running file. That does not count while a run of
+    /// the script is unfinished, because the script may change what the controller may not.
+    fn is_file_rejected(&self) -> bool {
+        let report = self.running.get("ConfigMap", CONTROLLER).and_then(Report::parse);
+        let file = digest_of(self.running.file().unwrap_or_default());
+        report.is_some_and(|it| it.state == ControllerState::Rejected && it.file == file)
+            && self.note(UNFINISHED_RUN_ANNOTATION).is_empty()
     }
 
     /// Returns whether a node is meant to run, or has left its data.

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use paxosd_core::rollout::LeaseWatch;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
-use super::POLL_INTERVAL;
 use super::change::Change;
 use super::manifests::parse_objects;
 use super::rollout::Rollout;
@@ -54,14 +52,14 @@ pub(super) async fn pause(Change { api, options, .. }: &Change<'_>) -> Result<Op
         } else if !std::mem::replace(&mut has_explained, true) {
             shell::say("lease_held", &[&lease.holder.replace(char::is_control, "?")])?;
         }
-        sleep(POLL_INTERVAL).await;
+        shell::pause()?;
     }
     Err(Abort::message(UNAVAILABLE, "lease_stays_held", &[]))
 }
 
 /// Gives the controller the image of the nodes. A cluster works without it, so a failure is only a
 /// warning.
-pub(super) async fn update(Rollout { change, image, lease_renewal, .. }: &Rollout<'_>) -> Result {
+pub(super) fn update(Rollout { change, image, lease_renewal, .. }: &Rollout<'_>) -> Result {
     let namespace = change.options.namespace.as_str();
     let is_wanted = change.options.installs_controller || lease_renewal.is_some();
     let proposer = change.wanted.pods().find(|pod| pod.role() == "proposer");
@@ -87,7 +85,7 @@ pub(super) async fn update(Rollout { change, image, lease_renewal, .. }: &Rollou
             return shell::warn("no_controller", &[&why]);
         }
     }
-    if has_reported(change).await {
+    if has_reported(change)? {
         shell::say("controller_follows", &[namespace])
     } else {
         shell::warn("controller_silent", &[namespace, namespace])
@@ -95,7 +93,7 @@ pub(super) async fn update(Rollout { change, image, lease_renewal, .. }: &Rollou
 }
 
 /// Waits until the controller's new pod runs, and there is a report on the new file.
-async fn has_reported(change: &Change<'_>) -> bool {
+fn has_reported(change: &Change<'_>) -> Result<bool> {
     let timeout = START_TIMEOUT.min(change.options.timeout);
     let clock = Clock::start();
     let until = clock.now() + timeout;
@@ -107,9 +105,9 @@ async fn has_reported(change: &Change<'_>) -> bool {
     let report = ["of_kubernetes", "configmap", CONTROLLER, "{.data.file}"];
     while is_running && shell::read(&report) != digest {
         is_running = clock.now() < until;
-        sleep(POLL_INTERVAL).await;
+        shell::pause()?;
     }
-    is_running
+    Ok(is_running)
 }
 
 /// Moves `object` of `k8s/controller` into `namespace`, and makes its pod run like `proposer`.

@@ -5,7 +5,8 @@ use paxosd_core::rollout::PodState;
 use super::rollout::Rollout;
 use super::shell::{self, Result, say};
 use crate::edit::NodeChange;
-use crate::{SAFE_ACCEPTORS_MIN, join};
+use crate::join;
+use crate::limits::roles_without_spare;
 
 impl Rollout<'_> {
     pub(super) fn show_plan(&self) -> Result {
@@ -36,9 +37,9 @@ impl Rollout<'_> {
         }
         say_list("plan_remove", &change.removed, " ")?;
         say_list("plan_away", running.iter().filter(|name| observed.is_away(name)), " ")?;
-        let acceptors = change.config.as_ref().map_or(0, |config| config.acceptors().len());
-        if !change.removed.is_empty() && acceptors < SAFE_ACCEPTORS_MIN {
-            shell::warn("few_acceptors", &[])?;
+        let roles = change.config.as_ref().map_or_default(roles_without_spare);
+        if !change.removed.is_empty() && !roles.is_empty() {
+            shell::warn("no_spare", &[&roles.join(", ")])?;
         }
         say_list("plan_empty", change.nodes_without_claim(), " ")
     }

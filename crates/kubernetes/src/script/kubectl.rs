@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::shell;
-use crate::api::{ApiError, Call, Kubernetes, collections_of};
+use crate::api::{ApiError, Call, Kubernetes, collection_path, collections_of};
 use crate::json::{kind_of, name_of, version_of};
 use crate::objects::Objects;
 use crate::observer::{AskNodes, Question};
@@ -27,9 +27,14 @@ impl Kubernetes for Kubectl<'_> {
         let output = match call {
             Call::Get(kind, name) => get(&[&kind.to_lowercase(), name]),
             Call::List(kinds, selector) => get(&[&collections_of(kinds), "-l", selector]),
+            // Without `--raw`, kubectl would record the whole object as its last applied manifest.
             Call::Write(object) => {
-                let verb = if version_of(object).is_empty() { "create" } else { "replace" };
-                kubectl(&object.to_string(), &[verb, "-f", "-", "-o", "json"])
+                let path = collection_path(kind_of(object), self.0);
+                let (verb, path) = match version_of(object) {
+                    "" => ("create", path),
+                    _ => ("replace", format!("{path}/{}", name_of(object))),
+                };
+                kubectl(&object.to_string(), &[verb, "-f", "-", "--raw", &path])
             }
             Call::Patch(kind, name, patch) => {
                 let (kind, patch) = (kind.to_lowercase(), patch.to_string());

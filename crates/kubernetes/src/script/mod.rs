@@ -31,9 +31,6 @@ use self::change::Change;
 use self::rollout::Rollout;
 use self::shell::Abort;
 
-/// The pause before the next observation, while the script waits.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
 /// The options of the script that matter for its decisions.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an option of the script")]
@@ -89,7 +86,7 @@ async fn deploy(options: &Options) -> shell::Result {
     shell::run(&["deliver_image"])?;
     shell::run(&["heading", "step_apply"])?;
     rollout.run().await?;
-    controller::update(&rollout).await?;
+    controller::update(&rollout)?;
     let with_volume = change.removed.iter().filter(|name| change.claimed.contains(*name));
     shell::run(&shell::words(&["show_result", change.scheme], with_volume))
 }

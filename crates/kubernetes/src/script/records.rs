@@ -21,6 +21,9 @@ pub(super) const DEPLOYED_FILE_ANNOTATION: &str = "paxosd-file";
 /// The annotation of the `ConfigMap` in which the cleanup records the Deployments that it deletes.
 pub(super) const DELETED_PODS_ANNOTATION: &str = "paxosd-pods";
 
+/// The annotation of the `ConfigMap` with the options from before a run that has not finished.
+pub(super) const UNFINISHED_RUN_ANNOTATION: &str = "paxosd-earlier";
+
 impl Rollout<'_> {
     /// Returns the ids of the image that the node `name` was seen to run, and of its sources.
     pub(super) fn recorded_image(&self, name: &str) -> [&str; 2] {
@@ -86,7 +89,7 @@ impl Rollout<'_> {
             shell::run(&["note", OWN_NODES_ANNOTATION, &listed])?;
         }
         if change.manifests.config_map.is_some() {
-            shell::run(&["note", "paxosd-earlier", ""])?;
+            shell::run(&["note", UNFINISHED_RUN_ANNOTATION, ""])?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use paxosd_survey::capacity::size;
 use super::change::Change;
 use super::pods::PodChange;
 use super::shell::{self, Abort, REFUSED, Result};
-use crate::accepted::{ACCEPTED, Accepted};
+use crate::accepted::{ACCEPTED, Accepted, listing_of};
 use crate::edit::NodeChange;
 use crate::limits::{has_other_port_variable, has_other_ports, memory_shortage, unreachable_value};
 use crate::{CONFIG_MAP, join};
@@ -174,7 +174,7 @@ impl Change<'_> {
         for name in self.manifests.deployments.keys() {
             let has_claim = self.claimed.contains(name);
             if added.contains(&name.as_str()) && !self.exists(name) {
-                if has_claim || is_abandoned(name) {
+                if has_claim && !self.is_undo() || is_abandoned(name) {
                     return refuse(
                         "old_volume",
                         &[name, &shell::read(&["deleting_command", name])],
@@ -189,6 +189,14 @@ impl Change<'_> {
         }
         let deletion = shell::read(&shell::words(&["deleting_command"], &reused));
         refuse("old_data_returns", &[&join(&reused, " "), &deletion])
+    }
+
+    /// Returns whether the edit only brings removed nodes back, which then keep their volumes.
+    fn is_undo(&self) -> bool {
+        let deployed = self.running.pods().map(|pod| pod.name.to_owned()).collect();
+        let ledger = Accepted::of(&self.running).ledger.unwrap_or_default();
+        let listing = self.config.as_ref().map_or_default(listing_of);
+        ledger.admit(&listing, &deployed, &self.claimed, self.changes_settings()).is_ok()
     }
 
     /// Returns the command that replaces the local file with the one that the nodes run with.

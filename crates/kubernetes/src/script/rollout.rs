@@ -5,9 +5,7 @@ use paxosd_config::{Config, KnownCluster};
 use paxosd_core::rollout::{
     Desired, FileState, Names, Observed, Planner, PodState, SETTLE_TIME, Step, Wait,
 };
-use tokio::time::sleep;
 
-use super::POLL_INTERVAL;
 use super::change::Change;
 use super::manifests::apply;
 use super::refusals::{claim_names, refuse};
@@ -77,7 +75,7 @@ impl<'c> Rollout<'c> {
             if !planner.expects_leader(clock.now(), desired, observed) {
                 return Ok(rollout);
             }
-            sleep(POLL_INTERVAL).await;
+            shell::pause()?;
         }
     }
 
@@ -133,7 +131,7 @@ impl<'c> Rollout<'c> {
                 Step::Wait(Wait::ClaimDeleted(names)) => {
                     return refuse("claims_deleted", &[&claim_names(names)]);
                 }
-                Step::Wait(wait) => self.wait(wait).await?,
+                Step::Wait(wait) => self.wait(wait)?,
                 // The remaining changes may stop a pod, so observe again after them.
                 Step::Done if self.apply_remaining()? => {}
                 Step::Done => return self.record_result().await,
@@ -150,7 +148,7 @@ impl<'c> Rollout<'c> {
         let until = self.clock.now() + change.options.timeout;
         self.objects = loop {
             match change.api.call(read).await {
-                Err(_) if self.clock.now() < until => sleep(POLL_INTERVAL).await,
+                Err(_) if self.clock.now() < until => shell::pause()?,
                 objects => break Objects::from_iter(objects?),
             }
         };

@@ -39,7 +39,8 @@ impl Abort {
 
 impl From<ApiError> for Abort {
     fn from(error: ApiError) -> Self {
-        Self::message(UNAVAILABLE, "kubernetes_silent", &[&error.to_string()])
+        let key = if error.reason.is_empty() { "kubernetes_silent" } else { "call_refused" };
+        Self::message(UNAVAILABLE, key, &[&error.to_string()])
     }
 }
 
@@ -66,6 +67,11 @@ pub(super) fn capture(input: &str, words: &[&str]) -> std::result::Result<String
 /// Returns what a command prints, without the final line break. A failure counts as no output.
 pub(super) fn read(words: &[&str]) -> String {
     capture("", words).unwrap_or_default().trim_end().to_owned()
+}
+
+/// Pauses before the next observation. The script sleeps, so that no wait outlasts the script.
+pub(super) fn pause() -> Result {
+    run(&["sleep", "0.5"])
 }
 
 /// Prints the message `key` of `scripts/lib/messages.sh`.

@@ -5,9 +5,7 @@ use std::mem::{Discriminant, discriminant};
 
 use paxosd_core::rollout::{CONFIRMATION_INTERVAL, Names, PodState, Wait};
 use paxosd_core::types::Instant;
-use tokio::time::sleep;
 
-use super::POLL_INTERVAL;
 use super::rollout::Rollout;
 use super::shell::{self, Abort, FAILED, Result, words};
 use crate::join;
@@ -35,7 +33,7 @@ impl Rollout<'_> {
     }
 
     /// Waits a while for `wait` to end. Aborts if it has lasted for the whole timeout.
-    pub(super) async fn wait(&mut self, wait: &Wait) -> Result {
+    pub(super) fn wait(&mut self, wait: &Wait) -> Result {
         let now = self.clock.now();
         let waited = now.since(*self.waiting.began.entry(discriminant(wait)).or_insert(now));
         let mut timeout = self.change.options.timeout;
@@ -59,7 +57,7 @@ impl Rollout<'_> {
             let timeout_s = timeout.as_secs().to_string();
             has_time = shell::attempt(&words(&["wait_for_pods", &timeout_s], names));
         } else if has_time {
-            sleep(POLL_INTERVAL).await;
+            shell::pause()?;
         }
         if has_time { Ok(()) } else { self.give_up(wait) }
     }
