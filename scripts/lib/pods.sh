@@ -68,11 +68,6 @@ none_wanted() {
     done
 }
 
-# of_kubernetes KIND NAME JSONPATH: one field of an object; nothing if it does not exist.
-of_kubernetes() {
-    kubectl get "$1" "$2" -n "$namespace" --request-timeout=5s -o "jsonpath=$3" 2>/dev/null || true
-}
-
 # of_nodes JSONPATH: a line for the Deployment of each node.
 of_nodes() {
     kubectl get deployments -n "$namespace" -l role --request-timeout=10s \

@@ -359,6 +359,11 @@ node_log() {
     esac
 }
 
+# of_kubernetes KIND NAME JSONPATH: one field of an object; nothing if it does not exist.
+of_kubernetes() {
+    kubectl get "$1" "$2" -n "$namespace" --request-timeout=5s -o "jsonpath=$3" 2>/dev/null || true
+}
+
 # deleted_claims: the volume claims of nodes that only their pods keep alive.
 deleted_claims() {
     kubectl get persistentvolumeclaims -n "$namespace" -l role --request-timeout=10s \

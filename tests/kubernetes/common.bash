@@ -69,6 +69,15 @@ repository() {
         "$root/Dockerfile" >"$copy/Dockerfile"
 }
 
+# stop_quickly: nobody calls while nodes stop, so they need not wait for callers.
+stop_quickly() {
+    cat >>k8s/base/kustomization.yaml <<YAML
+patches:
+  - target: {kind: Deployment, labelSelector: role!=acceptor}
+    patch: '[{"op": "remove", "path": "/spec/template/spec/containers/0/lifecycle"}]'
+YAML
+}
+
 # find_block LINE: sets `block` to the first block of the documents that has this line.
 find_block() {
     local page

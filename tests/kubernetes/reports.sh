@@ -55,6 +55,7 @@ restart_once_and_keep_a_variable() {
     [[ $(pods) == "$before" ]] || fail 'a node has restarted again'
     soon OURS=kept kubectl set env -n paxos deployment/client1 --list
     kubectl set env -n paxos deployment/client1 OURS-
+    kubectl rollout status -n paxos deployment/client1
     reaches applied
 }
 
@@ -142,6 +143,7 @@ delete_claims() {
     kubectl get pvc -n paxos "${claims[@]}"
 }
 
+stop_quickly
 run_the_script_with_a_stale_file
 restart_once_and_keep_a_variable
 paste_the_manuals_line_beside_a_quota

@@ -9,15 +9,6 @@ set -euo pipefail
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 
-# stop_quickly: nobody calls while nodes stop, so they need not wait for callers.
-stop_quickly() {
-    cat >>k8s/base/kustomization.yaml <<YAML
-patches:
-  - target: {kind: Deployment, labelSelector: role!=acceptor}
-    patch: '[{"op": "remove", "path": "/spec/template/spec/containers/0/lifecycle"}]'
-YAML
-}
-
 # archive: the Deployment of the archiver stores the cluster in an S3 server on this computer.
 archive() {
     start_s3
