@@ -46,6 +46,19 @@ start() { "$ROOT/run.sh" --k8s --timeout 1; }
     [[ $(PAXOS_TARGET=local monitor) != *controller* ]]
 }
 
+@test "a report on an earlier version of the ConfigMap is not shown as the present state" {
+    local script
+    report 0 applied ''
+    sed -i 's/|/ 7|/' "$STANDIN/controller_report"
+    for script in monitor start; do
+        printf 7 >"$STANDIN/version"
+        [[ $("$script" 2>&1) == *'controller: applied'* ]]
+        printf 8 >"$STANDIN/version"
+        run "$script"
+        [[ $output == *'has not reported on the present file'* && $output != *applied* ]]
+    done
+}
+
 @test "a stale report is shown with a warning" {
     local script
     report 200 applied ''
