@@ -91,6 +91,7 @@ fn storage_version(config: &Config) -> String {
 pub(super) fn normalize_token(headers: &mut HeaderMap) {
     let header = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION));
     let text = header.and_then(|value| value.to_str().ok()).map(str::trim);
+    let text = text.map(|text| text.strip_prefix("Bearer ").unwrap_or(text));
     let Some(text) = text.filter(|text| !text.is_empty() && !text.contains(' ')) else { return };
     if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {text}")) {
         bearer.set_sensitive(true);
@@ -481,6 +482,7 @@ mod tests {
             headers.remove(AUTHORIZATION).map(|it| it.to_str().unwrap().to_owned())
         };
         assert_eq!(shown("token", "secret").as_deref(), Some("Bearer secret"));
+        assert_eq!(shown("token", "Bearer secret").as_deref(), Some("Bearer secret"));
         assert_eq!(shown("authorization", "secret").as_deref(), Some("Bearer secret"));
         assert_eq!(shown("authorization", "Basic eDp5").as_deref(), Some("Basic eDp5"));
         assert_eq!(shown("accept", "secret"), None);
