@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::path::{PathBuf, absolute};
-use std::str::FromStr;
 
 use paxosd_config::{Env, Url, variable};
 use paxosd_node::access::NamedFile;
@@ -103,9 +102,10 @@ impl Flags {
     }
 
     /// Parses the value of the flag `name` as an integer. Returns `None` if the flag is not set.
-    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let number = self.text(name).map(str::parse).transpose();
-        number.map_err(|_| self.invalid_value_failure(name, "a whole number"))
+    pub(super) fn number<T: TryFrom<i128>>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let invalid = || self.invalid_value_failure(name, "a whole number");
+        let number = |text| T::try_from(parse_go_integer(text)?).ok();
+        self.text(name).map(|text| number(text).ok_or_else(invalid)).transpose()
     }
 
     /// Returns the value of the flag `name` as an absolute path.
@@ -240,12 +240,25 @@ impl Flags {
     }
 }
 
+/// Parses an integer as Go's flags do: it may have underscores, and a prefix for its base.
+fn parse_go_integer(text: &str) -> Option<i128> {
+    let text = text.replace('_', "").to_ascii_lowercase();
+    let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let bases = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8), ("", 10)];
+    bases.into_iter().find_map(|(prefix, radix)| {
+        let digits = digits.strip_prefix(prefix).filter(|rest| !rest.is_empty())?;
+        Some(i128::from_str_radix(&format!("{sign}{digits}"), radix).ok())
+    })?
+}
+
 /// Converts a YAML value to the text that the flag would have on the command line. Returns `None`
 /// for a mapping or a tagged value.
 fn yaml_to_flag_value(value: &Value) -> Option<String> {
     Some(match value {
         Value::Null => String::new(),
         Value::Bool(flag) => flag.to_string(),
+        // Helm writes a large integer as `8.589934592e+09`, which Rust prints without a fraction.
+        Value::Number(number) if number.is_f64() => number.as_f64()?.to_string(),
         Value::Number(number) => number.to_string(),
         Value::String(text) => text.clone(),
         Value::Sequence(items) => {

@@ -172,21 +172,18 @@ fn translate_compaction_flags(
 ) -> Result<(), Failure> {
     const RETENTION_FLAG: &str = "auto-compaction-retention";
     let retention = flags.text(RETENTION_FLAG).unwrap_or("0");
-    let hours = retention.parse::<u64>().map(|hours| hours.saturating_mul(3_600_000));
-    let ms = hours.or_else(|_| Unit::Milliseconds.read(retention));
+    // Unlike the numeric flags, this one is always decimal.
+    let count = retention.parse::<u64>().ok();
+    let hours = count.map(|hours| Ok(hours.saturating_mul(3_600_000)));
+    let ms = hours.unwrap_or_else(|| Unit::Milliseconds.read(retention));
     let ms = ms.map_err(|_| {
         flags.invalid_value_failure(RETENTION_FLAG, "a number, or a duration such as 30m")
     })?;
-    let is_count = retention.parse::<u64>().is_ok();
     let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
         "periodic" | "revision" if ms == 0 => HISTORY_MINUTES_MAX,
         "periodic" => ms.div_ceil(60_000).min(HISTORY_MINUTES_MAX),
-        "revision" if is_count => {
-            document.set(
-                "etcd",
-                "history_revisions",
-                clamped_number(flags, RETENTION_FLAG, 1..=HISTORY_REVISIONS_MAX)?,
-            );
+        "revision" if let Some(count) = count => {
+            document.set("etcd", "history_revisions", count.min(HISTORY_REVISIONS_MAX));
             HISTORY_MINUTES_MAX
         }
         // The retention is a duration, but the mode is `revision`. etcd then reads the duration's

@@ -96,8 +96,11 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
     ),
     (
         Refused("list the members in --initial-cluster"),
-        "proxy=off discovery discovery-srv discovery-srv-name discovery-proxy discovery-token \
-         discovery-endpoints discovery-dial-timeout discovery-request-timeout \
+        "proxy=off discovery discovery-srv discovery-token discovery-endpoints",
+    ),
+    (
+        Ignored("paxosd uses no discovery service"),
+        "discovery-srv-name discovery-proxy discovery-dial-timeout discovery-request-timeout \
          discovery-keepalive-time discovery-keepalive-timeout discovery-insecure-transport? \
          discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert \
          discovery-user discovery-password",

@@ -56,6 +56,30 @@ fn sizes_and_times_become_settings_that_fit_together() {
 }
 
 #[test]
+fn numbers_are_read_as_etcd_reads_them() {
+    let operations = |text| translated(&format!("--max-txn-ops={text}"));
+    for text in ["256", "+256", "0x100", "0X1_00", "0400", "0o400", "0b100000000", "2_56"] {
+        assert_eq!(operations(text).unwrap().0.txn.operations, 256, "{text}");
+    }
+    for text in ["-1", "09", "0x", "1e3", "many"] {
+        assert!(operations(text).unwrap_err().message.contains("a whole number"), "{text}");
+    }
+    let revisions = "--auto-compaction-mode revision --auto-compaction-retention 010";
+    assert_eq!(translated(revisions).unwrap().0.etcd.history_revisions, 10);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "quota-backend-bytes: 8.589934592e+09\nmax-txn-ops: 256.0").unwrap();
+    let (config, _) = translated(&format!("--config-file {}", file.path().display())).unwrap();
+    assert_eq!((config.keys.max_bytes, config.txn.operations), (Some(8 << 30), 256));
+}
+
+#[test]
+fn the_options_of_a_discovery_that_is_not_used_stop_no_start() {
+    translated("--discovery-insecure-transport=true --discovery-dial-timeout=2s").unwrap();
+    translated("--discovery-token=a").unwrap_err();
+}
+
+#[test]
 fn a_call_waits_as_long_as_in_etcd() {
     let timeout_ms = |line| translated(line).unwrap().0.client.timeout_ms;
     assert_eq!(["", "--election-timeout 2500"].map(timeout_ms), [7000, 10_000]);
