@@ -39,7 +39,7 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
          initial-cluster-state initial-cluster-token initial-advertise-peer-urls \
          advertise-client-urls heartbeat-interval election-timeout quota-backend-bytes \
          max-txn-ops max-request-bytes auto-compaction-mode auto-compaction-retention log-level \
-         log-format debug? cors warning-unary-request-duration",
+         log-format debug? cors warning-unary-request-duration v2-deprecation",
     ),
     (
         RestrictsAccess,
@@ -82,7 +82,7 @@ const FLAG_TABLE: &[(Handling, &str)] = &[
     ),
     (
         Ignored("paxosd serves only the API of version 3"),
-        "enable-v2? enable-v2v3 v2-deprecation proxy-failure-wait proxy-refresh-interval \
+        "enable-v2? enable-v2v3 proxy-failure-wait proxy-refresh-interval \
          proxy-dial-timeout proxy-write-timeout proxy-read-timeout",
     ),
     (

@@ -20,6 +20,7 @@ use paxosd_etcd::stopped::{
 };
 
 use self::files::{EtcdFiles, EtcdPaths};
+use super::Flags;
 use crate::output::exit::{Exit, Failure};
 use crate::services::restore::etcd::{DatabaseImport, Origin, with_damaged_member_hints};
 
@@ -61,6 +62,21 @@ impl StoppedEtcd {
 
     pub(super) const fn log(&self) -> &EtcdLog {
         &self.content.log
+    }
+
+    /// Fails if the takeover would drop keys of the v2 API, although `flags` do not ask for that.
+    pub(super) fn check_v2_keys(&self, flags: &Flags) -> Result<(), Failure> {
+        let may_drop =
+            matches!(flags.text("v2-deprecation"), Some("write-only-drop-data" | "gone"));
+        if !self.content.has_v2_keys || may_drop {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Exit::Refused,
+            "etcd has keys of its v2 API, which paxosd cannot take over",
+        )
+        .hint("copy those that you need into the v3 API, while etcd still runs")
+        .append_hint("then add --v2-deprecation write-only-drop-data to paxosd's flags"))
     }
 
     /// Returns the database plus the whole tail of the log, with history, leases, users and roles,

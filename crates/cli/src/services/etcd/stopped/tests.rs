@@ -35,6 +35,20 @@ fn the_log_is_replayed_from_member_wal_or_from_the_wal_dir() {
 }
 
 #[test]
+fn keys_of_the_v2_api_are_dropped_only_if_a_flag_asks_for_it() {
+    let dir = write_directory(&member_with_puts(&[]), None);
+    let mut etcd = StoppedEtcd::open(dir.path(), None).unwrap();
+    let check = |etcd: &StoppedEtcd, value: &str| {
+        let words = [format!("--v2-deprecation={value}")];
+        etcd.check_v2_keys(&Flags::read(&words, &Env::new()).unwrap()).map_err(|it| it.exit)
+    };
+    assert_eq!(check(&etcd, ""), Ok(()));
+    etcd.content.has_v2_keys = true;
+    assert_eq!(["", "write-only"].map(|it| check(&etcd, it)), [Err(Exit::Refused); 2]);
+    assert_eq!(check(&etcd, "write-only-drop-data"), Ok(()));
+}
+
+#[test]
 fn a_directory_in_use_is_refused_but_can_be_inspected() {
     let dir = write_directory(&member_with_puts(&[]), None);
     let database = File::open(dir.path().join("member/snap/db")).unwrap();

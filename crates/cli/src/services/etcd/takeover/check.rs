@@ -31,6 +31,7 @@ pub(super) fn check_takeover(
 ) -> Result<(), Failure> {
     let log = etcd.log();
     check_own_url(log, flags)?;
+    etcd.check_v2_keys(flags)?;
     if let Some(member) = log.members.iter().find(|member| member.name.is_empty()) {
         let message = reasons::never_started(member);
         return Err(Failure::new(Exit::Refused, message).hint("start or remove that member"));

@@ -122,6 +122,7 @@ impl<'a> Takeover<'a> {
         let Self { dir, env, staging, .. } = self;
         let log = etcd.log();
         check_own_url(log, flags)?;
+        etcd.check_v2_keys(flags)?;
         let setup = Setup::new(flags, &members_of(&log.members, log.member_id, flags)?, dir, env)?;
         setup.check_format()?;
         output::print_to_stderr(&format!(
