@@ -57,6 +57,20 @@ struct SeenSnapshot {
     replaces_entries: bool,
 }
 
+/// A log that ends before an entry which is known to be committed.
+#[derive(Debug)]
+pub(super) struct Shortfall {
+    last_file: FileName,
+    end: u64,
+    committed: u64,
+}
+
+impl Shortfall {
+    pub(super) fn error(&self) -> StoppedError {
+        Damage::ShortLog { end: self.end, committed: self.committed }.in_file(&self.last_file)
+    }
+}
+
 impl RaftLog {
     /// Reads all WAL files. Of the requests, keeps only those above `consistent_index`.
     pub(super) fn read(
@@ -94,11 +108,13 @@ impl RaftLog {
 
     /// Fails if the log ends before the entry `committed`.
     pub(super) fn check_reaches(&self, committed: u64) -> Result<(), StoppedError> {
-        if committed <= self.end.index {
-            return Ok(());
-        }
-        let last_file = FileName::Wal(self.last_file.clone());
-        Err(Damage::ShortLog { end: self.end.index, committed }.in_file(&last_file))
+        self.shortfall(committed).map_or(Ok(()), |it| Err(it.error()))
+    }
+
+    /// Returns what is missing if the log ends before the entry `committed`.
+    pub(super) fn shortfall(&self, committed: u64) -> Option<Shortfall> {
+        let (last_file, end) = (FileName::Wal(self.last_file.clone()), self.end.index);
+        (end < committed).then_some(Shortfall { last_file, end, committed })
     }
 
     /// Returns whether the files have every entry from the entry after `index` to the end.

@@ -115,12 +115,18 @@ impl Stopped {
                 Ok(_) | Err(_) => return Err(outdated.in_file(&FileName::Database)),
             };
         }
-        log.check_reaches(state.consistent_index)?;
         let minor_version = log.minor_version().or(state.minor_version).unwrap_or(0);
         if minor_version > MINOR_VERSION_MAX {
             return Err(StoppedError::NewerVersion { minor_version });
         }
         let membership = Membership::after_log(directory, &state, &log)?;
+        // From 3.6 on, a follower applies entries while it still writes them to its log. Other
+        // members have those entries, so this member can take part, but must not be the source.
+        let may_lag = membership.members.len() > 1 && log.shortened_file.is_none();
+        if !may_lag {
+            log.check_reaches(state.consistent_index)?;
+        }
+        let lagging_log = log.shortfall(state.consistent_index).filter(|_| !directory.is_live());
         let committed = log.state.commit.max(state.consistent_index);
         let summary = EtcdLog {
             cluster_id: log.metadata.cluster_id,
@@ -134,7 +140,7 @@ impl Stopped {
         let has_v2_keys = membership.has_v2_keys || log.has_v2_keys;
         let alone_after = (summary.members.len() == 1).then(|| log.last_conf_change());
         let shortened_file = log.shortened_file.clone();
-        let tail = Tail::new(log, state, minor_version, alone_after);
+        let tail = Tail::new(log, state, minor_version, alone_after, lagging_log);
         Ok(Self { log: summary, database, tail, has_v2_keys, shortened_file })
     }
 }

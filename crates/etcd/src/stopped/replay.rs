@@ -18,7 +18,7 @@ use prost::Message as _;
 
 use super::ahead::{Ahead, EXACT_INDEX_FROM};
 use super::database::{Alarms, DatabaseState};
-use super::log::RaftLog;
+use super::log::{RaftLog, Shortfall};
 use super::permissions::{Permissions, TxnCheck};
 use super::raft::Entry;
 use super::request::{Caller, ClusterRequest, LoggedRequest, Operation};
@@ -50,6 +50,8 @@ pub struct Tail {
     /// The index after which the cluster has only one member, if it has only one in the end.
     alone_after: Option<u64>,
     ahead: Ahead,
+    /// Set if the database is ahead of the log. Confirmed entries may then follow in other logs.
+    lagging_log: Option<Shortfall>,
 }
 
 /// The state of a replay in progress.
@@ -78,6 +80,7 @@ impl Tail {
         mut database: DatabaseState,
         minor_version: u64,
         alone_after: Option<u64>,
+        lagging_log: Option<Shortfall>,
     ) -> Self {
         let mut entries = std::mem::take(&mut log.tail);
         entries.retain(|entry| entry.index > database.consistent_index);
@@ -89,7 +92,7 @@ impl Tail {
         };
         // etcd begins to count the changes of users at 1.
         database.users.revision = database.users.revision.max(1);
-        Self { entries, database, minor_version, alone_after, ahead }
+        Self { entries, database, minor_version, alone_after, ahead, lagging_log }
     }
 
     /// Returns the size of the largest request, in bytes.
@@ -102,9 +105,12 @@ impl Tail {
     /// have the keys and leases of the database, and [`UNLIMITED_QUOTA`].
     ///
     /// # Errors
-    /// When the outcome of an entry is not certain, or the alarm CORRUPT is active. The store must
-    /// then be discarded.
+    /// When the outcome of an entry is not certain, the alarm CORRUPT is active, or the log ends
+    /// before the database. The store must then be discarded.
     pub fn replay(&self, store: &mut Store) -> Result<Table, StoppedError> {
+        if let Some(shortfall) = &self.lagging_log {
+            return Err(shortfall.error());
+        }
         let compacted = i64::try_from(self.database.compacted).ok().filter(|it| *it > 0);
         let mut replay = Replay {
             store,

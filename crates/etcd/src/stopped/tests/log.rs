@@ -130,6 +130,23 @@ fn a_file_that_was_truncated_between_two_records_is_noticed() {
 }
 
 #[test]
+fn a_follower_whose_database_is_ahead_of_its_log_reports_that_log_and_is_not_replayed() {
+    let with_members = |ids: &[u64]| {
+        let mut member = Member::new("3.5.0");
+        member.change_members(ADD_VOTER, ids);
+        member.commit();
+        member.set_database(9, Vec::new());
+        member.last_wal().resize(64_000_000, 0);
+        member
+    };
+    let follower = with_members(&[1, 2, 3]);
+    assert_eq!(follower.read().log.position, at(1, 3));
+    let error = follower.replay().unwrap_err();
+    assert_matches!(error, StoppedError::File { damage: Damage::ShortLog { .. }, .. });
+    assert_matches!(with_members(&[1]).damage().1, Damage::ShortLog { end: 1, committed: 9 });
+}
+
+#[test]
 fn a_commit_index_beyond_the_log_and_a_gap_are_refused() {
     let mut member = Member::new("3.5.0");
     member.put("a");
