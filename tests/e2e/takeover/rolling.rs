@@ -21,7 +21,13 @@ fn a_rolling_update_stops_at_the_first_member_which_can_return_to_etcd() {
     let reason = wait_for_reason(&group, 0, "still runs etcd");
     assert!(reason.contains("m2") && reason.contains("m3"), "{reason}");
     assert_eq!(group.members[0].status_of("/livez"), Some(200));
+    // etcdctl calls all three members, and does not repeat a write that has failed.
+    let ports = group.members.iter().map(|it| format!("127.0.0.1:{}", it.port));
+    let endpoints = ports.collect::<Vec<_>>().join(",");
     group.client_at(1, None).put("meanwhile/1", "x");
+    let puts =
+        format!("for n in $(seq 20); do etcdctl --endpoints {endpoints} put k x || exit; done");
+    shell(&group.site, &puts);
     group.stop(0, Signal::TERM);
     assert_etcd_can_return(&group, 0, &before);
 

@@ -250,4 +250,9 @@ impl<R: PeerRoute> Service for WaitingPortService<R> {
     fn tls(&self) -> Tls {
         self.tls.clone()
     }
+
+    /// A gRPC client gives a share of its calls to each member that accepts its connection.
+    fn takes_http2(&self) -> bool {
+        self.peer_route.is_some()
+    }
 }
