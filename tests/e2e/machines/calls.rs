@@ -57,12 +57,21 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
 }
 
 #[test]
-fn a_wiped_first_member_that_forms_a_second_cluster_is_not_healthy() {
+fn a_wiped_first_member_forms_no_second_cluster_or_is_not_healthy() {
     let mut group = Group::of::<1>("http");
     group.grow(&["b", "c"]);
     group.wipe(0);
     let first = &group.members[0];
     first.start(&mut group.site, "");
+    group.site.wait("it refuses", || group.site.log("m1").contains("other members call this one"));
+
+    // The calls come too late.
+    group.site.kill("m1");
+    let signal = |site: &Site, signal| ["b", "c"].map(|name| site.signal(name, signal));
+    signal(&group.site, Signal::STOP);
+    first.start(&mut group.site, "");
+    first.serving(&group.site);
+    signal(&group.site, Signal::CONT);
     group.why("has formed a new, empty cluster");
     let read = first.serving(&group.site).ask("/v3/kv/range", &json!({ "key": base64("health") }));
     assert!(read["error"].as_str().is_some_and(|it| it.contains("an older one")), "{read}");

@@ -52,12 +52,13 @@ pub(crate) struct Wait {
 
 /// The calls that a waiting machine serves on its peer port.
 pub(crate) trait PeerRoute: Send + Sync + 'static {
-    /// The paths of the calls.
-    const PATHS: &[&str];
     /// What the machine waits for.
     const WAIT: Wait;
 
-    /// Handles a request for one of `PATHS`.
+    /// Returns whether `path` is that of one of the calls.
+    fn serves(path: &str) -> bool;
+
+    /// Handles one of the calls.
     fn respond(
         &self,
         request: &mut Request<Incoming>,
@@ -235,7 +236,7 @@ impl<R: PeerRoute> Service for WaitingPortService<R> {
             (path, _) if path.ends_with("/livez") => Ok(json_response(StatusCode::OK, &json!({}))),
             ("/health" | "/readyz", _) => Ok(self.health_response(Query::of(request.uri()))),
             ("/metrics", _) => Ok(Self::metrics_response()),
-            (path, Some(route)) if R::PATHS.contains(&path) => {
+            (path, Some(route)) if R::serves(path) => {
                 request.extensions_mut().insert(SeparatePort::Peers);
                 route.respond(&mut request).await
             }

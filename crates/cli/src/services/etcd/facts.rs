@@ -60,6 +60,7 @@ pub(super) fn may_be_first_member_of_etcd(flags: &Flags, members: &Members, dir:
     flags.text("initial-cluster").is_some()
         && members.is_single_member()
         && dir.is_before_first_start()
+        && dir.restored_snapshot.is_none()
         && !dir.has_data(members.own_machine_number())
 }
 

@@ -30,8 +30,11 @@ pub(super) struct PeerCallHandler {
 }
 
 impl PeerRoute for PeerCallHandler {
-    const PATHS: &[&str] = &[CHECK_PATH, PATH_AT_MACHINE];
     const WAIT: Wait = Wait::JOIN;
+
+    fn serves(path: &str) -> bool {
+        path == CHECK_PATH || path == PATH_AT_MACHINE
+    }
 
     /// Responds to the callback with a proof that this machine knows `join_secret`. For a `POST`,
     /// first stores the node key that the request delivers.

@@ -26,7 +26,7 @@ use crate::services::etcd::{DataDir, Flags, fence};
 use crate::services::waiting_ports::serve_ports_while_waiting;
 
 /// The pause between two rounds of requests to the other members.
-pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A new reason for waiting is printed at most this often.
 const NEW_REASON_INTERVAL: Duration = Duration::from_secs(1);

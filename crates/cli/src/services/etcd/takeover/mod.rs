@@ -96,15 +96,15 @@ impl<'a> Takeover<'a> {
         output::print_line(&format!("paxosd takes these flags, and starts with the data in {dir}."))
     }
 
-    /// Fails if other members are taking over an etcd to which this empty member belongs. Call
-    /// this before a member forms a cluster alone.
+    /// Fails if this empty member belongs to the cluster of other members. Call this before a
+    /// member forms a cluster alone.
     pub(super) fn check_not_awaited(
         &self,
         flags: &Flags,
         members: &Members,
     ) -> Result<(), Failure> {
         let setup = Setup::new(flags, members, self.dir, &self.env)?;
-        listener::check_nobody_takes_over(&setup, self.dir)
+        listener::check_nobody_calls(&setup, self.dir)
     }
 
     /// Deletes what a takeover has left. Call this when the files of the first start are complete.

@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a round waits for its responses. A later response counts in a later round, so that a
 /// member which hangs does not delay the requests to the others.
-pub(super) const ROUND_TIMEOUT: Duration = Duration::from_millis(50);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Serves this member's report to the other members.
 pub(super) struct ReportRoute {
@@ -51,8 +51,11 @@ pub(super) struct Peers {
 }
 
 impl PeerRoute for ReportRoute {
-    const PATHS: &[&str] = &[PATH_AT_MACHINE];
     const WAIT: Wait = Wait::TAKEOVER;
+
+    fn serves(path: &str) -> bool {
+        path == PATH_AT_MACHINE
+    }
 
     async fn respond(
         &self,
