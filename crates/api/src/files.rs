@@ -42,11 +42,20 @@ pub fn raise_limit() {
 /// Returns how many connections `port` may have now. The limit on open files is read each time,
 /// because it can change while the process runs.
 ///
-/// The limit is divided equally between the `local_nodes` nodes of this process.
-pub(super) fn connections_max(port: Port, role: Role, peers: usize, local_nodes: usize) -> usize {
+/// The limit is divided equally between the `local_nodes` nodes of this process. But the port on
+/// which a machine `serves_all_callers` gets most of it, because the other ports have few callers.
+pub(super) fn connections_max(
+    port: Port,
+    role: Role,
+    peers: usize,
+    local_nodes: usize,
+    serves_all_callers: bool,
+) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    connections_for_file_limit(limit / local_nodes.max(1), port, role, peers)
+    let share = limit / local_nodes.max(1);
+    let share = if serves_all_callers { share.max(limit - share) } else { share };
+    connections_for_file_limit(share, port, role, peers)
 }
 
 /// Returns how many connections `port` may have if its node may open `limit` files.
@@ -108,6 +117,13 @@ mod tests {
                 "{unit}"
             );
         }
+    }
+
+    #[test]
+    fn the_port_for_all_callers_of_a_machine_gets_the_shares_of_three_nodes() {
+        raise_limit();
+        let of_four = |is_shared| connections_max(Port::Api, Role::Client, 9, 4, is_shared);
+        assert!(of_four(true) >= 3 * of_four(false));
     }
 
     #[test]

@@ -141,8 +141,9 @@ fn spawn_port_server(
     let slots = ConnectionSlots::default();
     let number = listener.port();
     let reported_max = shared.ports.add(number, slots.clone());
+    let serves_all_callers = bind_address.is_some();
     let limits = move || {
-        let limits = port_limits(&node, port);
+        let limits = port_limits(&node, port, serves_all_callers);
         reported_max.store(limits.connections_max, Ordering::Relaxed);
         limits
     };
@@ -162,10 +163,15 @@ fn spawn_port_server(
 }
 
 /// Returns the limits of `port`, from the current configuration and the limit on open files.
-fn port_limits(shared: &Shared, port: Port) -> ServerLimits {
+fn port_limits(shared: &Shared, port: Port, serves_all_callers: bool) -> ServerLimits {
     let peers = shared.peers.known().0.len();
-    let allowed_by_files =
-        files::connections_max(port, shared.me.role, peers, shared.neighbours.count());
+    let allowed_by_files = files::connections_max(
+        port,
+        shared.me.role,
+        peers,
+        shared.neighbours.count(),
+        serves_all_callers,
+    );
     ServerLimits {
         connections_max: shared.config().limits.connections_max.min(allowed_by_files),
         header_read_timeout: IDLE_CONNECTION_TIMEOUT,
