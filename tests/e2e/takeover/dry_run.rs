@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 
+use super::operator::without_line_breaks;
 use super::workload::{Worker, Workload};
 use crate::machines::etcd_flags::shell;
 use crate::machines::group::Group;
@@ -52,6 +53,36 @@ fn the_check_warns_of_a_token_that_is_easy_to_guess() {
         let (has_succeeded, printed) = group.run_paxosd(0, &flags);
         assert!(has_succeeded, "{token}: {printed}");
         assert_eq!(printed.contains("no secret token"), is_guessable, "{token}: {printed}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_check_shows_whether_the_tokens_agree_and_fails_if_a_member_is_dead() {
+    let mut group = Group::of_etcd::<3>(Site::new(), "http", "");
+    let token_line = |at, flags: &str| {
+        let (has_succeeded, printed) = group.run_paxosd(at, &format!("--check {flags}"));
+        assert!(has_succeeded, "{printed}");
+        printed.lines().find(|line| line.starts_with("token:")).unwrap().to_owned()
+    };
+    assert_eq!(token_line(0, ""), token_line(1, ""));
+    assert_ne!(token_line(0, ""), token_line(1, "--initial-cluster-token another"));
+
+    group.stop(2, Signal::KILL);
+    let (has_succeeded, printed) = group.run_paxosd(0, "--check");
+    assert!(!has_succeeded && printed.contains("the member m3 does not respond"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn the_check_names_the_refused_certificates_and_what_kubeadm_would_undo() {
+    let group = Group::of_etcd::<1>(Site::new(), "https", "");
+    shell(&group.site, "mkdir -p a/pki/etcd && cp client.crt a/pki/etcd/server.crt");
+    let flags = "--check --trusted-ca-file client-ca.crt --cert-file a/pki/etcd/server.crt";
+    let printed = without_line_breaks(&group.run_paxosd(0, flags).1);
+    for words in ["version 1", "CA:TRUE", "lacks clientAuth", "`kubeadm upgrade`", "can take over"]
+    {
+        assert!(printed.contains(words), "{words}: {printed}");
     }
 }
 

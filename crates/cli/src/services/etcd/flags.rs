@@ -68,7 +68,7 @@ impl Flags {
         self.text(name) == Some("true")
     }
 
-    /// Whether the flags ask only for a report, so that no file may change and no member is called.
+    /// Whether the flags ask only for a report, so that no file may change.
     pub(super) fn only_inspects(&self) -> bool {
         self.is_on("print-config") || self.is_on("check")
     }

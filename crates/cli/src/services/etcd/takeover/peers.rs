@@ -70,11 +70,16 @@ impl PeerRoute for ReportRoute {
 impl Peers {
     pub(super) fn new(access: &Access) -> Self {
         Self {
-            client: anonymous_client(access.tls()).showing(access.bearer()),
+            client: Self::client(access),
             requests: JoinSet::new(),
             asked: BTreeSet::new(),
             responses: Responses::new(),
         }
+    }
+
+    /// Returns a client that presents this member's credentials.
+    pub(super) fn client(access: &Access) -> HttpClient {
+        anonymous_client(access.tls()).showing(access.bearer())
     }
 
     /// Asks all `members` at once, and returns the latest response of each. `cluster` is the name
@@ -101,7 +106,11 @@ impl Peers {
 }
 
 /// Asks `member`. The error says why its response is missing or unusable.
-async fn ask(client: &HttpClient, member: &EtcdMember, cluster: &str) -> Result<Response, String> {
+pub(super) async fn ask(
+    client: &HttpClient,
+    member: &EtcdMember,
+    cluster: &str,
+) -> Result<Response, String> {
     let url = peer_url(member).map_err(|failure| failure.message)?;
     let peer = &Address::new(url.host, url.port);
     let reply = client.post_json(peer, PATH_AT_MACHINE, Bytes::new(), RESPONSE_TIMEOUT).await;

@@ -1,6 +1,7 @@
 //! Derives the configuration and the credentials with which a member runs before its first start.
 
 use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
+use paxosd_core::types::xxh3::xxh3_64;
 use paxosd_core::types::{FormatVersion, Role};
 use paxosd_http::access::NodeKeys;
 use paxosd_node::access::{self, Access};
@@ -55,6 +56,11 @@ impl Setup {
     /// that derives from their token.
     pub(super) fn has_peer_ca(&self) -> bool {
         self.config.api.node_key_file.is_empty()
+    }
+
+    /// Returns a short digest of the key of the nodes, which an operator can compare.
+    pub(super) fn node_key_digest(&self) -> String {
+        format!("{:06x}", xxh3_64(self.node_keys.trim().as_bytes()) >> 40)
     }
 
     /// Writes the automatic certificates that the flags ask for, and loads all credentials. The
