@@ -189,22 +189,25 @@ pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
             sleep(POLL_INTERVAL).await;
         }
         info!("ready to serve client requests");
-        if let Some(Err(error)) =
-            std::env::var_os("NOTIFY_SOCKET").map(|socket| notify_systemd_ready(&socket))
-        {
-            warn!(%error, "cannot tell systemd that this node is ready");
-        }
+        notify_systemd("READY=1");
     });
     shared.tracker.spawn(async { announced.await.unwrap_or(()) });
 }
 
-/// Sends `READY=1` to systemd's `socket`, for a unit with `Type=notify`.
-fn notify_systemd_ready(socket: &OsStr) -> io::Result<()> {
+/// Tells systemd the `state` of this process, if it runs in a unit with `Type=notify`.
+pub fn notify_systemd(state: &str) {
+    let sent = std::env::var_os("NOTIFY_SOCKET").map(|socket| send_to_systemd(&socket, state));
+    if let Some(Err(error)) = sent {
+        warn!(%error, "cannot send {state} to systemd");
+    }
+}
+
+fn send_to_systemd(socket: &OsStr, state: &str) -> io::Result<()> {
     let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
     let from = UnixDatagram::unbound()?;
     from.set_nonblocking(true)?;
-    from.send_to_addr(b"READY=1", &address).map(drop)
+    from.send_to_addr(state.as_bytes(), &address).map(drop)
 }

@@ -1,5 +1,7 @@
 //! A member with paxosd waits for the other members, says why, and changes none of etcd's files.
 
+use std::os::unix::net::UnixDatagram;
+
 use rustix::process::Signal;
 use testkit::http::Http;
 
@@ -40,6 +42,19 @@ fn a_rolling_update_stops_at_the_first_member_which_can_return_to_etcd() {
     group.take_over();
     group.assert_all_serve(None);
     assert_eq!(group.client_at(2, None).range("meanwhile/").len(), 2);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn an_import_extends_the_start_timeout_of_systemd() {
+    let mut group = Group::of_etcd::<1>(Site::new(), "http", "");
+    let systemd = UnixDatagram::bind(group.site.path("systemd")).unwrap();
+    group.take_over();
+    group.assert_all_serve(None);
+    systemd.set_nonblocking(true).unwrap();
+    let mut message = [0; 64];
+    systemd.recv(&mut message).unwrap();
+    assert!(message.starts_with(b"EXTEND_TIMEOUT_USEC="), "{}", message.escape_ascii());
 }
 
 #[test]

@@ -11,8 +11,9 @@ use paxosd_core::takeover::{
 };
 use paxosd_core::types::Role;
 use paxosd_http::Guard;
+use paxosd_node::readiness::notify_systemd;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::member_list::{members_of, peer_url, removed_failure};
 use super::peers::{Peers, ReportRoute};
@@ -33,6 +34,10 @@ const NEW_REASON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An unchanged reason for waiting is printed again after this time.
 const SAME_REASON_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Moves systemd's start timeout to ten minutes from now. Once the import is done, the other
+/// members need that time to copy the data.
+const MORE_START_TIME: &str = "EXTEND_TIMEOUT_USEC=600000000";
 
 /// What a member needs to take part in a takeover.
 pub(super) struct Inputs<'a> {
@@ -102,6 +107,9 @@ impl<'a> Member<'a> {
             let responses = self.peers.ask_all(&self.others, &self.cluster_name).await;
             match next_step(&own, &responses) {
                 Step::Wait(obstacle) => {
+                    if matches!(obstacle, Obstacle::Importing(_)) {
+                        notify_systemd(MORE_START_TIME);
+                    }
                     self.report_obstacle(&obstacle);
                     sleep(ROUND_INTERVAL).await;
                 }
@@ -207,10 +215,15 @@ impl<'a> Member<'a> {
 async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let (sender, result) = oneshot::channel();
+    let (sender, mut result) = oneshot::channel();
     let thread = thread::Builder::new().name("import".to_owned());
     thread
         .spawn(move || drop(sender.send(work())))
         .map_err(|it| Failure::io("start a thread", &it))?;
-    result.await.unwrap_or_else(|_| Err(Failure::new(Exit::Error, "the import has crashed")))
+    loop {
+        notify_systemd(MORE_START_TIME);
+        if let Ok(result) = timeout(NEW_REASON_INTERVAL, &mut result).await {
+            return result.map_err(|_| Failure::new(Exit::Error, "the import has crashed"))?;
+        }
+    }
 }
