@@ -89,7 +89,8 @@ remove_an_acceptor_beside_a_stopped_one() {
     kubectl scale deployment acceptor1 -n paxos --replicas=0
     edit "$(without acceptor2)"
     reaches waiting 'acceptor1 is scaled to 0, and the edit needs it'
-    all_say 'acceptor1 is scaled to 0' 'learners catch up|NODE_ID|last good|Copy the same file'
+    all_say 'acceptor1 is scaled to 0' 'learners catch up|NODE_ID|refused|last good|same file'
+    soon 'this node is leaving' monitor
     kubectl scale deployment acceptor1 -n paxos --replicas=1
     reaches applied 'If one acceptor fails'
     soon 'If one acceptor fails' why

@@ -306,10 +306,17 @@ impl ConfigWatcher {
     /// accepted it. `known` is a reason for rejection that was already reported, and is not
     /// reported again.
     async fn try_apply(&mut self, new: &Config, known: Option<String>) -> bool {
+        let name = &self.shared.me.name;
         let followed = match self.plan_change(new) {
             Ok(Change::InPlace(followed)) => *followed,
             Ok(Change::StartOver(new_me)) => {
                 self.start_over(new, &new_me, known).await;
+                return false;
+            }
+            Err(_) if self.is_this_node_removed_by(new) && new.named(name).is_none() => {
+                let why = format!("the file lists no node `{name}` any more");
+                let headline = "this node is leaving, and runs as before until it is stopped";
+                self.publish_rejection("refused", headline, &why);
                 return false;
             }
             Err(errors) => {

@@ -350,7 +350,7 @@ fn a_client_that_is_listed_later_is_found_by_all_and_one_that_is_listed_no_more_
     }
     // Learner 2 itself has no place in the file any more: it refuses, and goes on as it was.
     let text = told(&cluster, "learner2", "config-refused", 0);
-    assert!(text.contains("lists no node `learner2`"), "{text}");
+    assert!(text.contains("is leaving") && text.contains("lists no node `learner2`"), "{text}");
     assert_eq!(cluster.agreed_values(&LEARNERS), ["by the third"]);
 }
 
