@@ -277,6 +277,25 @@ refuse_forgotten_values() {
     "${forgetful[@]}" --set valuesComplete=true >/dev/null
 }
 
+# The pods of this release never start, so an upgrade that waits for them times out.
+refuse_silent_reverts() {
+    local retain=config.learner.retain_values
+    local plain=(helm upgrade idle k8s/chart --no-hooks --dry-run=server --set nodeSelector.machine=none)
+    helm install idle k8s/chart --no-hooks --set "nodeSelector.machine=none,$retain=1000" >/dev/null
+    drops "$retain" "${plain[@]}" --values <(printf 'config: {learner: {retain_values: }}\n')
+    ! upgrade idle --no-hooks --set "$retain=9000" --wait --timeout 2s || fail 'the pods are ready'
+    drops "$retain" upgrade idle --no-hooks --set config.log.level=debug
+    expect 'Revision 2 has failed'
+    upgrade idle --no-hooks --set "$retain=9000"
+    kubectl get configmap idle -o yaml | sed 's/: 9000$/: 90000/' | kubectl replace -f -
+    drops 'the edits of the ConfigMap' upgrade idle --no-hooks --server-side=false
+    kubectl delete configmap idle
+    drops "$retain" "${plain[@]}"
+    upgrade idle --no-hooks
+    helm uninstall idle --no-hooks
+    kubectl delete pvc -l app.kubernetes.io/instance=idle --wait=false
+}
+
 resize() {
     local before failures processes=(kubectl get pods paxos-{1,2,3} -o 'jsonpath={..containerID}')
     before=$("${processes[@]}")
@@ -341,6 +360,7 @@ check_the_writes() {
 start_kubernetes
 correct_mistakes
 follow_the_default_tag
+refuse_silent_reverts
 try_a_plain_cluster
 scheme=http upgrade_the_released_chart
 install_with_secrets

@@ -56,3 +56,9 @@ from another source has another default. The default tag is meant to change with
 {{- $image := dict "image" (pick (include "paxosd.defaults" . | fromYaml).image "repository") }}
 {{- merge (include "paxosd.given" .Values | fromJson) (include "paxosd.digests" $image | fromJson) | toJson }}
 {{- end }}
+
+{{/* The ConfigMap and the StatefulSet both have the record, because either may get deleted. */}}
+{{- define "paxosd.recordAnnotations" -}}
+paxosd-given-values: {{ include "paxosd.record" . | quote }}
+paxosd-given-in: {{ .Release.Revision | quote }}
+{{- end }}

@@ -25,6 +25,11 @@
 {{- end }}
 {{- if .Values.archiver.enabled }}
   {{- $_ := set $config "backup" (dict "max_age_s" 120) }}
+{{- end }}
+{{- $file := print (mergeOverwrite $config $own | toYaml) "\nmachines:" }}
+{{- range until (include "paxosd.machines" . | int) }}
+  {{- $pod := printf "%s-%d" $name (add1 .) }}
+  {{- $file = printf "%s\n  - {name: %s, host: %[2]s.%s.svc.%s, number: %d}" $file $pod $.Release.Namespace $domain (add1 .) }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
@@ -32,12 +37,8 @@ metadata:
   name: {{ $name }}
   {{- include "paxosd.metadata" . | nindent 2 }}
   annotations:
-    paxosd-given-values: {{ include "paxosd.record" . | quote }}
+    {{- include "paxosd.recordAnnotations" . | nindent 4 }}
+    paxosd-file: {{ sha256sum $file | quote }}
 data:
   cluster.yaml: |
-    {{- mergeOverwrite $config $own | toYaml | nindent 4 }}
-    machines:
-      {{- range until (include "paxosd.machines" . | int) }}
-      {{- $pod := printf "%s-%d" $name (add1 .) }}
-      - {name: {{ $pod }}, host: {{ $pod }}.{{ $.Release.Namespace }}.svc.{{ $domain }}, number: {{ add1 . }}}
-      {{- end }}
+    {{- $file | nindent 4 }}

@@ -9,6 +9,7 @@ metadata:
   annotations:
     paxosd-pod: {{ include "paxosd.machineDigest" . | quote }}
     paxosd-volume: {{ toJson .Values.volume | quote }}
+    {{- include "paxosd.recordAnnotations" . | nindent 4 }}
     paxosd-formed-with: {{ include "paxosd.formedWith" . | quote }}
 spec:
   replicas: {{ include "paxosd.machines" . }}
