@@ -66,6 +66,10 @@ fn members_apply_carries_out_a_held_removal_even_of_the_leader() {
         let refused = site.run(line);
         assert_eq!(refused.status.code(), Some(4), "the user's file lists it: {}", text(&refused));
     }
+    let endpoints =
+        format!("unset PAXOSD_CONFIG; export PAXOSD_ENDPOINTS=https://127.0.0.11:{}", site.port);
+    let without_file = site.run_after(&endpoints, "members apply");
+    assert!(text(&without_file).contains("name the right file"), "{}", text(&without_file));
     let applied = site.ok("members apply --config old.yaml");
     assert!(applied.contains("members: machine1, machine2, machine3\n"), "{applied}");
 }

@@ -21,7 +21,7 @@ use self::removal::{
 };
 use crate::args::{Format, MembersArgs, MembersCommand};
 use crate::connect::client::client_for_endpoints;
-use crate::connect::config::{has_cluster_file, load_cluster_config_as_written};
+use crate::connect::config::{given_urls, has_cluster_file, load_cluster_config_as_written};
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
 use crate::output;
@@ -111,9 +111,11 @@ pub(crate) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             get_members_from_leader_if_needed(nodes, &current).await?.unwrap_or(first_response)
         }
         Action::ApplyFile => {
-            let has_file = has_cluster_file(args.config.as_deref(), env) || args.at.urls.is_empty();
-            let own_file =
-                has_file.then(|| load_cluster_config_as_written(args.config.as_deref(), env));
+            let flag = args.config.as_deref();
+            // With neither a file nor a URL, this is the cluster of `paxosd dev`, which has a file.
+            let is_dev = given_urls(&args.at.urls, flag, env)?.is_none();
+            let has_file = has_cluster_file(flag, env) || is_dev;
+            let own_file = has_file.then(|| load_cluster_config_as_written(flag, env));
             let own_file = own_file.transpose()?;
             let own_file = own_file.as_ref();
             let application = Application { nodes, proposers: &proposers, own_file, timeout };
