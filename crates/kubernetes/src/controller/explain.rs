@@ -15,25 +15,22 @@ use crate::{CONFIG_MAP, CONTROLLER, join};
 /// Returns the state and the reason to report for `action`, if that action succeeds.
 pub(super) fn describe(action: &Action, round: &Round) -> (State, String) {
     let (state, reason) = describe_action(action, round);
-    let deleted = round.objects.nodes_with_deleted_claims();
-    if deleted.is_empty() {
-        return (state, reason);
-    }
-    let warning = describe_deleted_claims(&deleted, round);
+    let Some(warning) = describe_deleted_claims(round) else { return (state, reason) };
     // Rounds must follow quickly while the controller acts, for example on a replacement.
     let state = if state == State::Applied { State::Waiting } else { state };
     (state, format!("{warning}\n{reason}"))
 }
 
-fn describe_deleted_claims(names: &Names, round: &Round) -> String {
-    format!(
+pub(super) fn describe_deleted_claims(round: &Round) -> Option<String> {
+    let names = Some(round.objects.nodes_with_deleted_claims()).filter(|it| !it.is_empty())?;
+    Some(format!(
         "The volume claims {} are being deleted. Their data is gone when their pods end, so the \
          controller does not restart or stop those nodes. To save the data, take a backup now, or \
          replace the nodes with new ones in the file. To go on without it, delete one pod at a \
          time, and run {}.",
         list(names.iter().map(|name| format!("{name}-data"))),
         script_command(round, "./deploy-paxos-k8s.sh")
-    )
+    ))
 }
 
 fn describe_action(action: &Action, round: &Round) -> (State, String) {
@@ -192,7 +189,12 @@ fn describe_wait(wait: &Wait, round: &Round) -> (State, String) {
         Wait::NoLeader => "Waiting for a leader. Until one responds, no node stops.".to_owned(),
         Wait::NoFile(names) => describe_missing_file(names, round),
         Wait::Members => return describe_members(round),
-        Wait::ClaimDeleted(names) => format!("The edit waits for {}.", list(names)),
+        Wait::ClaimDeleted(names) => format!(
+            "The edit waits for {}. When you no longer need the data: kubectl delete pod -n \
+             {namespace} -l app={}",
+            list(names),
+            names.first().map_or("", String::as_str)
+        ),
         Wait::Confirmation => "Waiting for the leader to confirm the members again.".to_owned(),
         Wait::NoSpareVote(name) => format!(
             "{name} needs a restart, but writes would stop meanwhile. Add acceptors, or accept the \

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::client::{Client, ConnectError};
-use super::explain::{describe_reuse, describe_risk};
+use super::explain::{describe_deleted_claims, describe_reuse, describe_risk};
 use super::round::Round;
 use crate::accepted::listing_of;
 use crate::edit::{Edit, NodeChange};
@@ -62,6 +62,6 @@ pub(super) async fn preview_with(api: &Client, file: &str) -> Result<String, Pre
     if steps.is_empty() {
         steps.push("the settings and the nodes stay as they are".to_owned());
     }
-    steps.extend(describe_risk(config));
+    steps.extend(describe_risk(config).into_iter().chain(describe_deleted_claims(&round)));
     Ok(join(steps, "\n"))
 }

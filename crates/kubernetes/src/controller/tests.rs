@@ -99,7 +99,9 @@ async fn a_setting_restarts_each_node_once_but_none_whose_claim_is_being_deleted
     fake.lock().change("persistentvolumeclaims", "learner1-data", &deletion, "now".into());
     reaches(&fake, "waiting", "The volume claims learner1-data are being deleted").await;
     fake.lock().edit(&shipped_file().replace("format: text ", "format: json "));
-    reaches(&fake, "waiting", "The edit waits for learner1").await;
+    reaches(&fake, "waiting", "kubectl delete pod -n paxos -l app=learner1").await;
+    let steps = preview_with(&fake.api(), &shipped_file()).await.unwrap();
+    assert!(steps.contains("learner1-data are being deleted"), "{steps}");
     assert!(!fake.lock().get("persistentvolumeclaims", "learner1-data").is_null());
 
     fake.lock().change("persistentvolumeclaims", "learner1-data", &deletion, json!(null));
