@@ -31,9 +31,16 @@ all_say() {
 # follow_advice: runs the commands that the controller's report shows.
 follow_advice() { bash -euc "$(report '{.data.reason}' | grep '^  ')"; }
 
-run_the_script_with_a_stale_file() {
+start() {
     sed -i -E 's/^  # retain_values: 10000000/  retain_values: 5000/' config/cluster.yaml
+    minikube start --driver=docker
     deploy 0
+    output=$(./run.sh 2>&1) || fail "$output"
+    say "$output"
+    expect 'controller: applied'
+}
+
+run_the_script_with_a_stale_file() {
     edit 's/^      retain_values: 5000 /      retain_values: 1000000 /'
     reaches applied
     deploy 4
@@ -145,6 +152,7 @@ delete_claims() {
 }
 
 stop_quickly
+start
 run_the_script_with_a_stale_file
 restart_once_and_keep_a_variable
 paste_the_manuals_line_beside_a_quota

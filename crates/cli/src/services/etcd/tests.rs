@@ -65,7 +65,7 @@ fn numbers_are_read_as_etcd_reads_them() {
         assert!(operations(text).unwrap_err().message.contains("a whole number"), "{text}");
     }
     let revisions = "--auto-compaction-mode revision --auto-compaction-retention 010";
-    assert_eq!(translated(revisions).unwrap().0.etcd.history_revisions, 10);
+    assert_eq!(translated(revisions).unwrap().0.etcd.history_revisions, Some(10));
 
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "quota-backend-bytes: 8.589934592e+09\nmax-txn-ops: 256.0").unwrap();
