@@ -159,8 +159,7 @@ fn options(text: &str) -> Vec<String> {
     let text = commands(text).iter().fold(text.to_owned(), |text, it| text.replace(it, ""));
     let parts =
         text.split('`').enumerate().filter(|(at, part)| at % 2 == 0 || part.starts_with('-'));
-    let words =
-        parts.flat_map(|(_, it)| it.split(|it: char| !it.is_ascii_lowercase() && it != '-'));
+    let words = parts.flat_map(|(_, it)| it.split(|it| !matches!(it, 'a'..='z' | '0'..='9' | '-')));
     let options = words.filter_map(|word| word.strip_prefix("--"));
     options.filter(|it| it.starts_with(char::is_alphabetic)).map(str::to_owned).collect()
 }
