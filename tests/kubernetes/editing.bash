@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Edits the ConfigMap, and reads the controller's report.
 
+# shellcheck disable=SC2034 # The functions that find the commands of the manual read it.
 pages=(docs/operate/controller.md)
 
 report() { kubectl get configmap paxos-controller -n paxos -o "jsonpath=$1"; }

@@ -298,12 +298,13 @@ impl Namespace {
         let metrics = format!(
             "paxosd_config_info{{digest=\"{digest}\"}} 1\npaxosd_config_pending_restart {waiting}"
         );
+        let linked = self.running.iter().filter_map(|(name, it)| Some(it.named(name)?.id.get()));
         let state = json!({
             "is_leader": node.name == "proposer1",
             "voters": members(Role::Acceptor).map(|member| member.id.get()).collect::<Vec<_>>(),
             "file": has_pending_edit.then(|| json!({})),
             "accepted_file": digest,
-            "linked": self.running.iter().filter_map(|(name, file)| Some(file.named(name)?.id.get())).collect::<Vec<_>>(),
+            "linked": linked.collect::<Vec<_>>(),
             "metrics": metrics,
         });
         Some(state.to_string())

@@ -73,7 +73,7 @@ impl AskNodes for NodeClient<'_> {
             Some(body) => Some(body),
             None => self.in_pod(question).await,
         };
-        join_all(questions.iter().map(|question| ask(question))).await
+        join_all(questions.iter().map(ask)).await
     }
 }
 

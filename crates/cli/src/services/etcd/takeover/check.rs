@@ -22,14 +22,14 @@ use crate::services::etcd::stopped::StoppedEtcd;
 use crate::services::etcd::{DataDir, Flags};
 
 /// The warning for a member whose callers show certificates. The files do not tell which ones.
-const CERTIFICATE_WARNING: &str = "paxosd refuses some client certificates that etcd accepts: those \
-    of X.509 version 1, which `openssl x509 -req` makes without -extfile; those with CA:TRUE, \
-    which `openssl req -x509` sets; and those whose extended key usage lacks clientAuth, also if \
-    it is `any`. `openssl x509 -text` shows all three";
+const CERTIFICATE_WARNING: &str = "paxosd refuses some client certificates that etcd accepts: \
+    those of X.509 version 1, which `openssl x509 -req` makes without -extfile; those with \
+    CA:TRUE, which `openssl req -x509` sets; and those whose extended key usage lacks clientAuth, \
+    also if it is `any`. `openssl x509 -text` shows all three";
 
 /// The warning for a member whose certificates lie where kubeadm puts them.
-const KUBEADM_WARNING: &str = "`kubeadm upgrade` and `kubeadm join` bring etcd's image back, unless \
-    you set etcd.local.imageRepository and imageTag in the ConfigMap kubeadm-config; see \
+const KUBEADM_WARNING: &str = "`kubeadm upgrade` and `kubeadm join` bring etcd's image back, \
+    unless you set etcd.local.imageRepository and imageTag in the ConfigMap kubeadm-config; see \
     docs/operate/takeover.md";
 
 /// Checks all that this member can know about a takeover of `etcd`, and prints the result.
@@ -73,7 +73,7 @@ pub(super) fn check_takeover(
     match &access {
         Some(access) => check_others_run(log, access)?,
         None => {
-            warn("with automatic certificates, this check cannot call the other members".into())
+            warn("with automatic certificates, this check cannot call the other members".into());
         }
     }
     if !setup.has_peer_ca() {
@@ -81,7 +81,8 @@ pub(super) fn check_takeover(
         output::print_line(&format!("token:   has the digest {digest}, and must on all members"))?;
     }
     output::print_line(
-        "paxosd can take over this member. Run this on each of the others, and change them together.",
+        "paxosd can take over this member. Run this on each of the others, and change them \
+         together.",
     )
 }
 
