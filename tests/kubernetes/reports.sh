@@ -37,7 +37,10 @@ start() {
     deploy 0
     output=$(./run.sh 2>&1) || fail "$output"
     say "$output"
-    expect 'controller: applied'
+    expect ' leader '
+    expect client1-external
+    # The script does not wait for the controller's first report.
+    reaches applied
 }
 
 run_the_script_with_a_stale_file() {
