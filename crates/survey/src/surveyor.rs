@@ -36,6 +36,8 @@ pub struct Surveyor {
     /// Whether the previous round of queries found lost data directories, or directories of two
     /// different clusters.
     had_directory_finding: bool,
+    /// What the latest DNS lookups of this process have found.
+    dns_finding: Option<Finding>,
 }
 
 impl Surveyor {
@@ -49,6 +51,7 @@ impl Surveyor {
             earlier_reports: BTreeMap::new(),
             previous_tentative_findings: Vec::new(),
             had_directory_finding: false,
+            dns_finding: None,
         }
     }
 
@@ -61,7 +64,7 @@ impl Surveyor {
             nodes = self.query_all_nodes(plan, super::NODE_RESPONSE_TIMEOUT).await;
         }
         let sole_finding = lookups.all_unresolved_finding(&nodes);
-        let unresolved = lookups.finding(&nodes);
+        self.dns_finding = lookups.finding(&nodes);
         let nodes =
             self.retry_if_network_is_slow(plan, lookups.mark_unresolved_as_down(nodes)).await;
         let (mut cluster, needs_confirmation) = self.build_report(plan, nodes);
@@ -77,11 +80,7 @@ impl Surveyor {
         }
         if let Some(sole_finding) = sole_finding {
             cluster.findings = vec![sole_finding];
-        } else if let Some(unresolved) = unresolved {
-            cluster.findings.retain(|finding| finding.kind != unresolved.kind);
-            cluster.findings.push(unresolved);
         }
-        cluster.findings.sort_by_key(Finding::order);
         cluster
     }
 
@@ -145,7 +144,7 @@ impl Surveyor {
         let quorum = count_acceptor_votes(&nodes);
         let view =
             ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, activity: &activity };
-        let Findings { mut confirmed, tentative } = view.findings();
+        let Findings { mut confirmed, tentative } = view.findings(self.dns_finding.as_ref());
         // The nodes respond at different moments, so a cluster that is just forming can look as if
         // it had lost data directories. The advice for that is drastic, so confirm it with a second
         // round of queries.

@@ -115,7 +115,7 @@ mod tests {
             quorum: &count_acceptor_votes(&nodes),
             activity: &BTreeMap::new(),
         };
-        let mut findings = view.findings().confirmed.into_iter();
+        let mut findings = view.findings(None).confirmed.into_iter();
         findings.find(|finding| finding.kind == Kind::NoQuorum.word()).unwrap()
     }
 }

@@ -280,8 +280,9 @@ pub(super) struct ClusterView<'s> {
 
 impl ClusterView<'_> {
     /// Runs all checks, the most important first. The order matters, because later checks replace
-    /// or remove findings of earlier ones.
-    pub(super) fn findings(&self) -> Findings {
+    /// or remove findings of earlier ones. `dns`, the result of the survey's own lookups, replaces
+    /// what the nodes report about the DNS.
+    pub(super) fn findings(&self, dns: Option<&Finding>) -> Findings {
         let mut found = Findings::default();
         self.check_write_blockers(&mut found);
         self.check_write_risks(&mut found);
@@ -307,6 +308,11 @@ impl ClusterView<'_> {
         self.check_removed_machines(&mut found);
         self.check_survey_on_removed_machine(&mut found);
         self.check_cluster_name(&mut found);
+        if let Some(dns) = dns {
+            found.tentative.retain(|finding| finding.kind != dns.kind);
+            found.confirmed.retain(|finding| finding.kind != dns.kind);
+            found.confirmed.push(dns.clone());
+        }
         self.leave_edit_to_controller(&mut found);
         found
     }

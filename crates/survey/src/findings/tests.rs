@@ -23,7 +23,7 @@ fn found_with(
 ) -> Vec<Finding> {
     let (leader, quorum) = (find_leader(nodes), count_acceptor_votes(nodes));
     let view = ClusterView { plan, nodes, leader, quorum: &quorum, activity };
-    let Findings { confirmed, tentative } = view.findings();
+    let Findings { confirmed, tentative } = view.findings(None);
     confirmed.into_iter().chain(tentative).collect()
 }
 
@@ -476,6 +476,18 @@ fn the_controller_comes_first_and_no_advice_carries_out_a_rejected_file() {
     let shown: Vec<_> = findings.iter().map(|it| (&*it.kind, &*it.advice)).collect();
     let advice = "First correct the file that the controller rejects.";
     assert_eq!(shown, [("controller_rejected", "Line 7 is the reason."), ("node_down", advice)]);
+}
+
+#[test]
+fn the_dns_is_not_blamed_for_a_node_of_a_rejected_file() {
+    let nodes = &with_controller(without(&["client2"]), "client1", "rejected", 0);
+    let client2 = nodes.iter().find(|node| node.target.name == "client2").unwrap();
+    let dns = finding(Kind::HostUnresolved, &[client2], String::new(), "Check the DNS.");
+    let (leader, quorum) = (find_leader(nodes), &count_acceptor_votes(nodes));
+    let view = ClusterView { plan: &plan(), nodes, leader, quorum, activity: &BTreeMap::new() };
+    let found = view.findings(Some(&dns)).confirmed;
+    let shown = found.iter().find(|finding| finding.kind == dns.kind).unwrap();
+    assert_eq!(shown.advice, "First correct the file that the controller rejects.");
 }
 
 #[test]
