@@ -232,10 +232,23 @@ class Record(Release):
         self.upgrade(*default, self.assert_drops(["resources.limits.memory"], *default))
         self.upgrade("--reuse-values")
 
-    def test_null_names_a_value(self) -> None:
+    def test_null_needs_a_confirmation(self) -> None:
+        # The chart cannot tell this null from a key whose value was forgotten in a values file.
         self.install("--set=priorityClassName=high,archiver.options={--keep-days=90}")
-        self.upgrade("--set=priorityClassName=null,archiver.options=null")
+        null = "--set=priorityClassName=null,archiver.options=null"
+        self.upgrade(null, self.assert_drops(["priorityClassName", "archiver.options"], null))
         self.upgrade(FORGET)
+
+    def test_the_record_outlasts_the_config_map(self) -> None:
+        self.install("--set=config.learner.retain_values=1000")
+        del self.kubernetes.objects["ConfigMap", "paxos"]
+        self.assert_drops(["config.learner.retain_values"], FORGET)
+
+    def test_an_edit_of_the_config_map_needs_a_confirmation(self) -> None:
+        self.install("--set=config.learner.retain_values=1000")
+        files = self.kubernetes.objects["ConfigMap", "paxos"]["data"]
+        files["cluster.yaml"] = files["cluster.yaml"].replace("values: 1000", "values: 9000")
+        self.assert_drops(["the edits of the ConfigMap"], "--reuse-values")
 
 
 class DeletedClaims(Release):
