@@ -47,7 +47,8 @@ until_true() {
 
 # terminal WIDTHxHEIGHT LANG COMMAND: runs it in a terminal of its own, as a person would.
 terminal() {
-    tmux_socket=$BATS_TEST_TMPDIR/tmux
+    # The server of an earlier terminal may still be exiting, and would drop the new session.
+    tmux_socket=$(mktemp -u "$BATS_TEST_TMPDIR/tmux.XXXX")
     # A locale that this machine may lack, as a user may have it: only its name matters.
     tmux -S "$tmux_socket" -f /dev/null -u new-session -d -s test \
         -x "${1%x*}" -y "${1#*x}" \
