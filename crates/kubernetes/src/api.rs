@@ -38,22 +38,30 @@ pub(crate) struct ApiError {
 }
 
 impl Call<'_> {
-    /// Returns the error for this call.
-    pub(crate) fn error(self, reason: &str, why: &str) -> ApiError {
+    /// Says what this call tries to do.
+    pub(crate) fn act(self) -> String {
         let named = |verb, object| format!("{verb} the {} {}", kind_of(object), name_of(object));
-        let act = match self {
+        match self {
             Self::Get(kind, name) => format!("read the {kind} {name}"),
             Self::List(kinds, _) => format!("list the {}", collections_of(kinds)),
             Self::Write(object) if version_of(object).is_empty() => named("create", object),
             Self::Write(object) => named("update", object),
             Self::Patch(kind, name, _) => format!("update the {kind} {name}"),
             Self::Delete(object) => named("delete", object),
-        };
-        ApiError { act, why: why.to_owned(), reason: reason.to_owned() }
+        }
+    }
+
+    pub(crate) fn error(self, reason: &str, why: &str) -> ApiError {
+        ApiError { act: self.act(), why: why.to_owned(), reason: reason.to_owned() }
     }
 }
 
 impl ApiError {
+    /// Returns the error for an `act` to which no response has arrived in time.
+    pub(crate) fn silence(act: &str) -> Self {
+        Self { act: act.into(), why: "Kubernetes does not respond".into(), reason: String::new() }
+    }
+
     /// Returns whether the object has changed since it was read, so that a retry may succeed.
     pub(crate) fn is_conflict(&self) -> bool {
         self.reason == "Conflict"

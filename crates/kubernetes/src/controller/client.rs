@@ -124,7 +124,7 @@ impl Client {
             }
             Ok(Err(kube::Error::Api(status))) => Err(call.error(&status.reason, &status.message)),
             Ok(Err(error)) => Err(call.error("", &with_causes(&error))),
-            Err(_) => Err(call.error("", "Kubernetes does not respond")),
+            Err(_) => Err(ApiError::silence(&call.act())),
         }
     }
 }

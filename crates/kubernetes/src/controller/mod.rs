@@ -46,7 +46,7 @@ use self::round::{Round, read_config_maps};
 use crate::actions::refresh_mounts;
 use crate::api::{ApiError, Call, Kubernetes as _};
 use crate::json::version_of;
-use crate::lease::{LEASE, LEASE_DURATION, read_lease, write_lease};
+use crate::lease::{LEASE_DURATION, read_lease, write_lease};
 use crate::observer::Responses;
 use crate::{CONFIG_MAP, Clock};
 
@@ -247,7 +247,7 @@ impl Process {
             match timeout_at(held.valid_until - POLL_INTERVAL, renewal).await {
                 Ok(Ok(renewed)) => *held = renewed,
                 Ok(Err(error)) => return error,
-                Err(_) => return Call::Get("Lease", LEASE).error("", "it has expired"),
+                Err(_) => return ApiError::silence("renew the Lease"),
             }
         }
     }
