@@ -39,7 +39,7 @@ start() {
     say "$output"
     expect ' leader '
     expect client1-external
-    # The script does not wait for the controller's first report.
+    # The script waits for a report on its file, but that report may still say "in progress".
     reaches applied
 }
 

@@ -88,9 +88,11 @@ impl ClusterView<'_> {
         let is_edited =
             self.nodes.iter().any(|it| it.state().is_some_and(|it| it.epoch_number > 1));
         let only_node =
-            |role| Vec::from_iter(self.with_role(role)).try_into().ok().map(|[it]: [_; 1]| it);
+            |role| self.with_role(role).next().filter(|_| self.with_role(role).count() == 1);
         let mut needed = Vec::from_iter(only_node(Role::Proposer));
-        needed.extend(voters.into_iter().filter(|_| !has_spare_vote));
+        if !has_spare_vote {
+            needed.extend(voters);
+        }
         needed.extend([Role::Learner, Role::Client].into_iter().filter_map(only_node));
         let mut roles: Vec<_> = needed.iter().map(|node| node.target.role.as_str()).collect();
         roles.dedup();

@@ -39,6 +39,9 @@ const SAME_REASON_INTERVAL: Duration = Duration::from_secs(30);
 /// members need that time to copy the data.
 const MORE_START_TIME: &str = "EXTEND_TIMEOUT_USEC=600000000";
 
+/// How often a running import asks systemd for more time.
+const MORE_START_TIME_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What a member needs to take part in a takeover.
 pub(super) struct Inputs<'a> {
     pub(super) flags: &'a Flags,
@@ -222,7 +225,7 @@ async fn on_own_thread<T: Send + 'static>(
         .map_err(|it| Failure::io("start a thread", &it))?;
     loop {
         notify_systemd(MORE_START_TIME);
-        if let Ok(result) = timeout(NEW_REASON_INTERVAL, &mut result).await {
+        if let Ok(result) = timeout(MORE_START_TIME_INTERVAL, &mut result).await {
             return result.map_err(|_| Failure::new(Exit::Error, "the import has crashed"))?;
         }
     }
