@@ -79,6 +79,8 @@ fn what_compose_starts_serves_and_has_its_data_after_stop_and_start() {
     let project = Project::up(&engine.image);
     let sent = project.exec("client1", &["send", "--timeout-ms", "20000", "by compose"]);
     assert!(sent.contains("index 1"), "{sent}");
+    // A container without a volume has the credentials for this too.
+    project.exec("client1", &["members", "lead", "proposer2"]);
     project.compose(&["stop"]);
     for container in project.containers() {
         let code = docker(&["inspect", "--format", "{{.State.ExitCode}}", &container]);
