@@ -3,9 +3,7 @@
 //!
 //! The requests go through the messages of etcd's API, as those of clients do.
 //!
-//! Two differences are intended. The store refuses every transaction that could change a key twice;
-//! etcd overlooks some of them, which `generator` leaves out. And if a request has several errors,
-//! the two may name different ones.
+//! One difference is intended: if a request has several errors, the two may name different ones.
 //!
 //! `PAXOSD_ETCD_REQUESTS` sets how many requests are sent, and `PAXOSD_ETCD_SEED` which ones.
 
@@ -14,7 +12,7 @@ mod answers;
 use std::io::Write as _;
 
 use paxosd::etcd::{Snapshot, event};
-use paxosd::kv::{KeyRange, Store, Watch};
+use paxosd::kv::{KeyRange, Request, Store, Watch};
 use serde_json::{Value, json};
 use testkit::env_number;
 use testkit::etcd::generator::{self, Generator};
@@ -34,6 +32,10 @@ fn etcd_and_the_store_give_the_same_answers() {
     let mut refused = 0;
     for count in 1..=requests {
         let request = generator.request(&store);
+        // Keep enough history for the comparison of the events.
+        if count > requests * 4 / 5 && matches!(request, Request::Compact(_)) {
+            continue;
+        }
         let (path, body) = json::request(&request);
         let theirs = etcd.ask(path, &body);
         let ours = answers::answer(&mut store, path, &body);
@@ -48,6 +50,7 @@ fn etcd_and_the_store_give_the_same_answers() {
     }
     assert!((requests / 50..requests / 2).contains(&refused), "{refused} requests were refused");
     assert!(store.revision().get() > requests / 3, "only {} revisions", store.revision());
+    assert!(store.has_repeated_changes(), "no revision has put and deleted a key");
     compare_events(&etcd, &store);
     compare_restored(&mut store);
 }

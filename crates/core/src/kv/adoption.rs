@@ -2,6 +2,8 @@
 //!
 //! The keys keep their revisions, versions and leases. Their history can be imported too.
 
+use std::collections::BTreeSet;
+
 use super::leases::Leases;
 use super::{
     Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_REVISION_MAX, Store, TTL_SECONDS_MAX,
@@ -30,7 +32,7 @@ pub enum AdoptionError {
     /// A key is empty, occurs twice or out of order, or has impossible revisions.
     #[error("its key {0:?} has an impossible name, revision or version")]
     Key(Key),
-    /// A key occurs twice in the newest revision.
+    /// The newest revision puts or deletes a key twice.
     #[error("its newest revision has a key twice")]
     Twice,
     /// The keys fill the quota, so the store would refuse all writes.
@@ -157,6 +159,20 @@ impl Store {
     /// the compacted revision, and then all later changes in order.
     pub fn all_versions(&self) -> impl Iterator<Item = Entry> + use<> {
         self.versions.clone().into_entries()
+    }
+
+    /// Whether a revision in the history changes a key twice, which needs format version 12.
+    #[must_use]
+    pub fn has_repeated_changes(&self) -> bool {
+        self.entries_by_revision(self.compacted()).any(|(_, changes)| {
+            changes.iter().map(Entry::key).collect::<BTreeSet<_>>().len() < changes.len()
+        })
+    }
+
+    /// Lets the lease `id` of an imported store expire after `remaining_s` seconds, unless it is
+    /// renewed. Call this only on a store that no learner has seen.
+    pub fn shorten_imported_lease(&mut self, id: LeaseId, remaining_s: u64) {
+        self.leases.shorten(id, remaining_s);
     }
 
     /// A hash over the newest keys, the leases, the quota, the users and the extent of the history.

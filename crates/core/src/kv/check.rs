@@ -74,14 +74,22 @@ impl Request {
             | Self::Users(_) => Ok(()),
         }
     }
+
+    /// Like [`Self::check`], but also refuses each transaction that may put and delete the same
+    /// key. That is the rule before format version 12.
+    pub(crate) fn check_changes_keys_once(&self) -> Result<(), Refusal> {
+        self.check()?;
+        let repeats = self.txn().is_some_and(Txn::may_change_key_twice);
+        if repeats { Err(Refusal::DuplicateKey) } else { Ok(()) }
+    }
 }
 
 impl Txn {
     /// Checks both branches.
     ///
     /// # Errors
-    /// When the transaction has too many operations, an empty key, or two operations that change
-    /// the same key.
+    /// When the transaction has too many operations, an empty key, or two operations on the same
+    /// key that etcd would refuse too.
     pub fn check(&self) -> Result<(), Refusal> {
         self.check_within(TxnLimits::USUAL)
     }
@@ -102,6 +110,14 @@ impl Txn {
         PossibleWrites::of(&self.then)?;
         PossibleWrites::of(&self.or_else)?;
         Ok(())
+    }
+
+    /// Whether one branch of this valid transaction has a put and a deletion of the same key.
+    #[must_use]
+    pub fn may_change_key_twice(&self) -> bool {
+        let mut branches =
+            [&self.then, &self.or_else].into_iter().flat_map(|it| PossibleWrites::of(it));
+        branches.any(|all| all.deletes.iter().any(|keys| has_key_in(&all.puts, keys)))
     }
 
     /// Checks the number of operations, and that no key is empty, also in nested transactions.
@@ -141,50 +157,51 @@ struct PossibleWrites<'a> {
 }
 
 impl<'a> PossibleWrites<'a> {
-    /// Collects the writes of `ops`. Refuses operations that may change a key twice, because the
-    /// history holds only one version of a key for each revision.
+    /// Collects the writes of `ops`, and refuses what etcd's `checkIntervals` refuses.
+    ///
+    /// A key may be put only once. A put is also compared with the deletions, but only with those
+    /// that have been collected before it: first the deletions in `ops`, then the nested
+    /// transactions in order, and last the puts in `ops`. So a nested transaction may delete what
+    /// an earlier one has put, which programs such as Dapr rely on.
     fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
         let mut all = Self::default();
+        let mut own_puts = BTreeSet::new();
         for op in ops {
-            all.merge(match op {
-                Op::Range(_) => Self::default(),
-                Op::Put(Put { key, .. }) => Self { puts: [key.as_ref()].into(), deletes: vec![] },
-                Op::Delete(Delete { keys, .. }) => {
-                    Self { puts: BTreeSet::new(), deletes: vec![keys] }
+            match op {
+                Op::Delete(Delete { keys, .. }) => all.deletes.push(keys),
+                Op::Put(Put { key, .. }) if !own_puts.insert(key.as_ref()) => {
+                    return Err(Refusal::DuplicateKey);
                 }
-                Op::Txn(txn) => {
-                    // Refuse a key that one branch puts and the other deletes. Only one branch
-                    // would be applied, but etcd refuses such a transaction too.
-                    let mut then = Self::of(&txn.then)?;
-                    let or_else = Self::of(&txn.or_else)?;
-                    if then.deletes_key_put_by(&or_else) || or_else.deletes_key_put_by(&then) {
-                        return Err(Refusal::DuplicateKey);
-                    }
-                    then.puts.extend(or_else.puts);
-                    then.deletes.extend(or_else.deletes);
-                    then
-                }
-            })?;
+                Op::Put(_) | Op::Range(_) | Op::Txn(_) => {}
+            }
         }
-        if all.deletes_key_put_by(&all) { Err(Refusal::DuplicateKey) } else { Ok(all) }
+        for op in ops {
+            let Op::Txn(txn) = op else { continue };
+            // Only one branch is applied, so both may put the same key.
+            let (mut then, or_else) = (Self::of(&txn.then)?, Self::of(&txn.or_else)?);
+            then.puts.extend(or_else.puts);
+            all.add_puts(then.puts)?;
+            all.deletes.extend(then.deletes.into_iter().chain(or_else.deletes));
+        }
+        all.add_puts(own_puts)?;
+        Ok(all)
     }
 
-    /// Adds the writes of another operation. Refuses a second put of the same key.
-    fn merge(&mut self, more: Self) -> Result<(), Refusal> {
-        if more.puts.iter().any(|key| self.puts.contains(key)) {
+    /// Adds `puts`, unless one of these keys is already put or deleted. As in etcd, the deletion of
+    /// a range without an end does not count.
+    fn add_puts(&mut self, puts: BTreeSet<&'a [u8]>) -> Result<(), Refusal> {
+        let conflicts =
+            |keys: &&KeyRange| !matches!(keys, KeyRange::From(_)) && has_key_in(&puts, keys);
+        if !puts.is_empty() && (!self.puts.is_disjoint(&puts) || self.deletes.iter().any(conflicts))
+        {
             return Err(Refusal::DuplicateKey);
         }
-        self.puts.extend(more.puts);
-        self.deletes.extend(more.deletes);
+        self.puts.extend(puts);
         Ok(())
     }
+}
 
-    /// Whether `self` deletes a key that `other` puts.
-    fn deletes_key_put_by(&self, other: &Self) -> bool {
-        let is_written = |keys: &&KeyRange| match keys.bounds() {
-            Some(bounds) => other.puts.range::<[u8], _>(bounds).next().is_some(),
-            None => false,
-        };
-        self.deletes.iter().any(is_written)
-    }
+/// Whether one of `keys` lies in `range`.
+fn has_key_in(keys: &BTreeSet<&[u8]>, range: &KeyRange) -> bool {
+    range.bounds().is_some_and(|bounds| keys.range::<[u8], _>(bounds).next().is_some())
 }

@@ -27,8 +27,7 @@ pub(super) struct Evaluation<'a> {
     /// The overlay: the keys that the transaction has written or deleted individually.
     overlay: BTreeMap<Key, Entry>,
     /// The ranges in which the transaction has deleted several keys. A range may have millions of
-    /// keys, so they are not entered into `overlay`. Validation ensures that the transaction puts
-    /// no key in such a range.
+    /// keys, so they are not entered into `overlay`. A later put in such a range is.
     deleted_ranges: Vec<KeyRange>,
     /// All changes, in the order in which they were made.
     changes: Vec<Entry>,
@@ -117,7 +116,10 @@ impl<'a> Evaluation<'a> {
 
     /// Writes one key. Returns the previous version if `put` requests it.
     fn put(&mut self, put: &Put) -> Result<Option<Entry>, Refusal> {
-        let before = self.versions.get(&put.key, self.read_revision).cloned();
+        // Only a deletion can have changed the key, because a transaction puts it at most once.
+        let is_deleted = self.overlay.contains_key(&*put.key) || self.is_in_deleted_range(&put.key);
+        let before =
+            self.versions.get(&put.key, self.read_revision).filter(|_| !is_deleted).cloned();
         let value = match (&put.value, &before) {
             (Some(value), _) => value.as_ref(),
             (None, Some(before)) => before.value(),
@@ -160,7 +162,12 @@ impl<'a> Evaluation<'a> {
         match deletions {
             [] => {}
             [only] => self.add_to_overlay(only.clone()),
-            [..] => self.deleted_ranges.push(delete.keys.clone()),
+            [..] => {
+                for deletion in deletions {
+                    self.overlay.remove(deletion.key());
+                }
+                self.deleted_ranges.push(delete.keys.clone());
+            }
         }
         self.changes = changes;
         self.freed_bytes += freed_bytes;
@@ -179,8 +186,11 @@ impl<'a> Evaluation<'a> {
     /// Puts `entry` into the overlay, so that later operations see it in place of the stored
     /// version.
     fn add_to_overlay(&mut self, entry: Entry) {
-        let former = self.overlay.insert(entry.key().clone(), entry);
-        assert!(former.is_none(), "a transaction that was checked changes a key once");
+        self.overlay.insert(entry.key().clone(), entry);
+    }
+
+    fn is_in_deleted_range(&self, key: &[u8]) -> bool {
+        self.deleted_ranges.iter().any(|range| range.contains(key))
     }
 
     /// Reads keys. The read sees the earlier writes of the transaction, unless it names a revision.
@@ -204,11 +214,8 @@ impl<'a> Evaluation<'a> {
         }
         let Some(bounds) = keys.bounds() else { return Box::new(iter::empty()) };
         let overlay = self.overlay.range::<[u8], _>(bounds).map(|(_, entry)| entry);
-        let is_deleted = |entry: &Entry| {
-            entry.is_deletion()
-                || self.deleted_ranges.iter().any(|range| range.contains(entry.key().as_bytes()))
-        };
-        Box::new(merge_overlay(stored, overlay).filter(move |entry| !is_deleted(entry)))
+        let stored = stored.filter(|entry| !self.is_in_deleted_range(entry.key().as_bytes()));
+        Box::new(merge_overlay(stored, overlay).filter(|entry| !entry.is_deletion()))
     }
 
     /// Counts `entry` towards the size limit of the result.

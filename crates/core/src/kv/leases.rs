@@ -135,6 +135,14 @@ impl Leases {
         }
     }
 
+    /// Starts the countdown of the lease `id` now, with `remaining_s` seconds if its time to live
+    /// is longer.
+    pub(super) fn shorten(&mut self, id: LeaseId, remaining_s: u64) {
+        if let Some(&Lease { ttl, .. }) = self.get(id).filter(|lease| remaining_s < lease.ttl) {
+            self.insert_or_replace(id, Lease { ttl, countdown: self.expiry_from_now(remaining_s) });
+        }
+    }
+
     /// Returns the expiry of a lease of `ttl` seconds whose countdown starts now.
     fn expiry_from_now(&self, ttl: u64) -> Countdown {
         Countdown::EndsAtUs(self.time_us + lifetime_us(ttl))

@@ -76,8 +76,6 @@ use crate::types::planted::{Bug, planted};
 use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Epoch, Revision};
 
-// Hidden aliases, so that code that uses the former names of these types still compiles.
-
 /// The maximum time to live of a lease, in seconds.
 const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
@@ -580,7 +578,7 @@ impl Store {
             self.leases.reassign_key(entry.key(), lease_before, entry.head().lease);
             events.push(Event { entry: entry.clone(), previous });
         });
-        recorded.push(Changes { revision, events });
+        recorded.push(Changes::new(revision, events));
     }
 
     /// Makes the revisions before `to` unreadable. Refuses a compacted or a future revision.

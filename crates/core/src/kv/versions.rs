@@ -1,7 +1,7 @@
 //! Multi-version storage: all versions of all keys, as far back as the history is kept.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{iter, mem};
 
@@ -26,7 +26,8 @@ pub(super) struct Versions {
     compacted: Revision,
     /// The newest version of each key that exists.
     newest: OrdMap<Key, Entry>,
-    /// Versions that were replaced, and deletions, by the revision that wrote them.
+    /// Versions that were replaced, and deletions, by the revision that wrote them. If a revision
+    /// has both put and deleted a key, only its last change is here, since no read sees the others.
     superseded: OrdMap<(Key, Revision), Entry>,
     /// The changes of each revision, in order.
     changes: History,
@@ -161,10 +162,12 @@ impl Versions {
         self.superseded_version_at(&(Key::new(key), at)).filter(|entry| !entry.is_deletion())
     }
 
-    /// The version that `entry` has replaced, unless there was none or it is compacted.
+    /// The version that the key of `entry` had before that revision, unless `entry` creates the key
+    /// or that version is compacted.
     pub(super) fn previous(&self, entry: &Entry) -> Option<&Entry> {
         let before = entry.modified().previous();
-        (before >= self.compacted).then(|| self.get(entry.key().as_bytes(), before))?
+        (before >= self.compacted && entry.head().version != 1)
+            .then(|| self.get(entry.key().as_bytes(), before))?
     }
 
     /// Returns the versions and deletions of `key` up to the revision `at`, newest first. The last
@@ -291,12 +294,13 @@ impl Versions {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         let mut replaced_bytes = 0;
+        let mut has_deleted = false;
         let fits_history = History::history_bytes_lower_bound(&changes) <= history_bytes_max;
         for change in &changes {
             let replaced = self.apply_to_newest(change.clone());
             if let Some(before) = &replaced {
                 replaced_bytes += bytes_of(before);
-                if fits_history {
+                if fits_history && before.modified() < revision {
                     self.store_superseded(
                         (before.key().clone(), before.modified()),
                         before.clone(),
@@ -314,6 +318,9 @@ impl Versions {
                 {
                     self.store_superseded(position, change.clone());
                 }
+                has_deleted = true;
+            } else if has_deleted {
+                self.superseded.remove(&(change.key().clone(), revision));
             }
             observe(change, replaced);
         }
@@ -340,7 +347,7 @@ impl Versions {
     /// Stores a replaced version or a deletion in `superseded`.
     fn store_superseded(&mut self, position: (Key, Revision), entry: Entry) {
         let replaced = self.superseded.insert(position, entry);
-        assert!(replaced.is_none(), "a revision changes a key once");
+        assert!(replaced.is_none(), "a revision leaves one version of a key");
     }
 
     /// Removes a version from `superseded`, and counts its memory as released.
@@ -381,7 +388,11 @@ impl Versions {
             if step < length {
                 self.free_replaced(&change);
             } else if change.is_deletion() {
-                self.free_superseded(&(change.key().clone(), change.modified()));
+                // The revision may have put the key again, and that version may still be needed.
+                let position = (change.key().clone(), change.modified());
+                if self.superseded.get(&position).is_some_and(Entry::is_deletion) {
+                    self.free_superseded(&position);
+                }
             }
             if self.freeing_steps_in_oldest_revision == 2 * length {
                 self.changes.pop_oldest();
@@ -472,15 +483,15 @@ impl Restoring {
     }
 
     /// Applies the collected changes as one revision. Returns `None` if the revision is out of
-    /// order, or changes a key twice.
+    /// order, or puts or deletes a key twice in a row.
     fn commit(&mut self) -> Option<()> {
         let changes = mem::take(&mut self.changes);
         let Some(revision) = changes.first().map(Entry::modified) else { return Some(()) };
-        let keys: BTreeSet<&Key> = changes.iter().map(Entry::key).collect();
-        if revision < self.next_revision_min
-            || revision > self.revision
-            || keys.len() < changes.len()
-        {
+        let mut is_deleted = BTreeMap::new();
+        let repeats = changes.iter().any(|change| {
+            is_deleted.insert(change.key(), change.is_deletion()) == Some(change.is_deletion())
+        });
+        if revision < self.next_revision_min || revision > self.revision || repeats {
             return None;
         }
         self.next_revision_min = revision.next();

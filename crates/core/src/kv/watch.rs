@@ -1,5 +1,7 @@
 //! The events of a watch. They can be read from the history, so any learner can resume any watch.
 
+use std::collections::BTreeMap;
+
 use super::versions::Versions;
 use super::{Entry, KeyRange, Refusal};
 use crate::types::Revision;
@@ -27,7 +29,7 @@ pub struct Watch {
 pub struct Event {
     /// The new version, or the deletion.
     pub entry: Entry,
-    /// The previous version of the key.
+    /// The version of the key before this revision. `None` for the event that creates the key.
     pub previous: Option<Entry>,
 }
 
@@ -38,6 +40,24 @@ pub struct Changes {
     pub revision: Revision,
     /// The revision's events with their previous versions, in the order in which they happened.
     pub events: Vec<Event>,
+}
+
+impl Changes {
+    /// Collects the `events` of `revision`, each of which has the version that it has replaced. If
+    /// the revision has itself put that version, the event gets the one from before the revision.
+    pub(super) fn new(revision: Revision, mut events: Vec<Event>) -> Self {
+        let replaced = events.iter().filter_map(|event| event.previous.as_ref());
+        let own = replaced.filter(|version| version.modified() == revision);
+        let mut originals: BTreeMap<_, _> = own.map(|it| (it.key().clone(), None)).collect();
+        for Event { entry, previous } in &mut events {
+            let Some(original) = originals.get_mut(entry.key()) else { continue };
+            let original = original.get_or_insert_with(|| previous.clone());
+            if entry.is_deletion() {
+                previous.clone_from(original);
+            }
+        }
+        Self { revision, events }
+    }
 }
 
 /// The next events of a watch.

@@ -546,6 +546,8 @@ bugs! {
     ShowHalfRevision,
     /// A learner applies a large transaction although learners of older releases refuse it.
     LargeTxnBeforeFormat,
+    /// A learner puts and deletes a key in one revision although older releases refuse that.
+    RepeatBeforeFormat,
     /// An upgrade changes the cluster id that callers have seen.
     ChangeClusterId,
     /// An edit of the configuration file that a running proposer has seen is applied without a

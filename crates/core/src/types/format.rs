@@ -106,6 +106,9 @@ impl FormatVersion {
     /// The version in which the log records the tokens that were removed from the token files.
     pub const REMOVED_TOKENS: Self = Self(12);
 
+    /// The version in which one revision can both put and delete a key.
+    pub const REPEATED_CHANGES: Self = Self(12);
+
     /// The highest version that this binary reads and writes.
     pub const NEWEST: Self = Self(12);
 

@@ -1,6 +1,6 @@
 //! Reads the small buckets of a member's database, and its revision.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek, SeekFrom};
 
 use bytes::{Buf as _, Bytes};
@@ -11,9 +11,11 @@ use super::members::Membership;
 use super::{Damage, Directory, FileName, StoppedError, minor_version_of};
 use crate::SavedError;
 use crate::bolt::{BoltError, Pair, Reader};
-use crate::messages::{AlarmMember, AlarmType};
+use crate::messages::{AlarmMember, AlarmType, StoredLease};
 pub(super) use crate::snapshot::{CLUSTER_BUCKET, CLUSTER_VERSION_KEY};
-use crate::snapshot::{KEYS_BUCKET, META_BUCKET, StoredUsers, read_compacted_revision};
+use crate::snapshot::{
+    KEYS_BUCKET, LEASES_BUCKET, META_BUCKET, StoredUsers, read_compacted_revision,
+};
 
 pub(super) const ALARMS_BUCKET: &str = "alarm";
 pub(super) const MEMBERS_BUCKET: &str = "members";
@@ -35,6 +37,8 @@ pub(super) struct DatabaseState {
     pub(super) membership: Membership,
     pub(super) users: StoredUsers,
     pub(super) alarms: Alarms,
+    /// The remaining time to live at the last checkpoint of each lease, in seconds.
+    pub(super) remaining_ttls: BTreeMap<i64, i64>,
 }
 
 /// The ids of the members for which each alarm is active.
@@ -66,6 +70,11 @@ impl DatabaseState {
                 members.insert(alarm.memberID);
             }
         }
+        let mut remaining_ttls = BTreeMap::new();
+        for pair in database.bucket(LEASES_BUCKET)? {
+            let lease = StoredLease::decode(pair?.1).map_err(SavedError::from)?;
+            remaining_ttls.insert(lease.ID, lease.RemainingTTL);
+        }
         Ok(Self {
             consistent_index: number(consistent_index).unwrap_or(0),
             revision: number(last_key).unwrap_or(0).max(compacted).max(Revision::FIRST.get()),
@@ -74,6 +83,7 @@ impl DatabaseState {
             membership: Membership::of_buckets(&members, &removed).ok_or(Damage::Members)?,
             users: StoredUsers::read(database)?,
             alarms,
+            remaining_ttls,
         })
     }
 }

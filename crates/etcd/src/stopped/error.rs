@@ -129,9 +129,6 @@ pub enum Inexact {
     /// Before 3.7, a read fails a transaction only on the member that has received the call.
     #[error("a read in the transaction fails, but only some members of etcd check that read")]
     FailingRead,
-    /// The store cannot represent two versions of a key in one revision.
-    #[error("the transaction may change a key twice")]
-    KeyChangedTwice,
     /// Patch releases of etcd differ in whether they accept this password or range of keys.
     #[error("some releases of etcd reject this change of a user or role")]
     UserChange,

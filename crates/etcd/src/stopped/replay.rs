@@ -8,6 +8,8 @@
 //! disagree about a request, the request is applied on trial, and the replay fails if that changes
 //! anything.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use paxosd_core::kv::users::Table;
 use paxosd_core::kv::{
@@ -21,7 +23,7 @@ use super::database::{Alarms, DatabaseState};
 use super::log::{RaftLog, Shortfall};
 use super::permissions::{Permissions, TxnCheck};
 use super::raft::Entry;
-use super::request::{Caller, ClusterRequest, LoggedRequest, Operation};
+use super::request::{Caller, ClusterRequest, LeaseCheckpoints, LoggedRequest, Operation};
 use super::users::UserChange;
 use super::{Inexact, StoppedError};
 use crate::messages::{
@@ -59,6 +61,8 @@ struct Replay<'a> {
     store: &'a mut Store,
     users: StoredUsers,
     alarms: Alarms,
+    /// The remaining time to live at the last checkpoint of each lease, in seconds.
+    remaining_ttls: BTreeMap<i64, i64>,
     /// etcd's compacted revision, or -1 before the first compaction. The store's compacted revision
     /// is higher if the history was left out.
     compacted: i64,
@@ -116,6 +120,7 @@ impl Tail {
             store,
             users: self.database.users.clone(),
             alarms: self.database.alarms.clone(),
+            remaining_ttls: self.database.remaining_ttls.clone(),
             compacted: compacted.unwrap_or(-1),
             minor_version: self.minor_version,
             skips_permissions: false,
@@ -133,6 +138,12 @@ impl Tail {
         }
         if let Some(member_id) = replay.alarms.corrupt.first() {
             return Err(StoppedError::CorruptAlarm { member_id: *member_id });
+        }
+        // A renewal has cleared the checkpoint with a remaining time of 0.
+        for (id, remaining) in replay.remaining_ttls {
+            if let (Some(lease), Ok(seconds @ 1..)) = (LeaseId::new(id), u64::try_from(remaining)) {
+                replay.store.shorten_imported_lease(lease, seconds);
+            }
         }
         applied.map(|()| replay.users.into_table())
     }
@@ -169,8 +180,10 @@ impl Replay<'_> {
             | Operation::DeleteRole(_)
             | Operation::GrantPermission(_)
             | Operation::RevokePermission(_) => self.change_users(caller, operation)?,
+            Operation::Checkpoint(LeaseCheckpoints { leases }) => {
+                self.remaining_ttls.extend(leases.iter().map(|it| (it.id, it.remaining_ttl)));
+            }
             Operation::Range(_)
-            | Operation::Checkpoint(_)
             | Operation::Authenticate(_)
             | Operation::AuthStatus(_)
             | Operation::GetUser(_)
@@ -281,7 +294,9 @@ impl Replay<'_> {
             )
         });
         let revision_before = self.store.revision();
-        let request = Request::LargeTxn(UNLIMITED_TXN, Txn::of(writes));
+        // The store lets a deletion follow a put of its key only from another nested transaction.
+        let nested = writes.into_iter().map(|op| Op::Txn(Txn::of(vec![op])));
+        let request = Request::LargeTxn(UNLIMITED_TXN, Txn::of(nested.collect()));
         self.apply(&request, &[Refusal::KeyNotFound, Refusal::LeaseNotFound])?;
         if has_doubtful_lease && self.store.revision() != revision_before {
             return Err(Inexact::BeforeGrant);
@@ -303,6 +318,10 @@ impl Replay<'_> {
             return Ok(());
         };
         let ttl = u64::try_from(grant.TTL).unwrap_or(0).max(TTL_SECONDS_MIN);
+        if self.store.lease(lease).is_none() {
+            // A checkpoint with this id is that of an earlier lease.
+            self.remaining_ttls.remove(&grant.ID);
+        }
         self.apply(
             &Request::Grant(Grant { lease, ttl }),
             &[Refusal::LeaseExists, Refusal::TtlTooLarge],
@@ -359,7 +378,6 @@ impl Replay<'_> {
                 ahead.map_or(Ok(()), |ahead| ahead.check_alarms(self.index))
             }
             Err(refusal) if shared.contains(&refusal) => Ok(()),
-            Err(Refusal::DuplicateKey) => Err(Inexact::KeyChangedTwice),
             Err(_) => Err(Inexact::Unknown),
         }
     }

@@ -44,6 +44,23 @@ pub struct Caller {
     pub auth_revision: u64,
 }
 
+/// The remaining times of leases, with which they go on after an election.
+#[derive(Clone, Message)]
+pub struct LeaseCheckpoints {
+    #[prost(message, repeated, tag = "1")]
+    pub leases: Vec<LeaseCheckpoint>,
+}
+
+/// The remaining time of one lease.
+#[derive(Clone, Message)]
+pub struct LeaseCheckpoint {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// In seconds. 0 stands for the whole time to live.
+    #[prost(int64, tag = "2")]
+    pub remaining_ttl: i64,
+}
+
 /// What a request does. A variant with plain bytes changes no key, lease, user or alarm.
 #[derive(Clone, Oneof)]
 pub enum Operation {
@@ -63,9 +80,8 @@ pub enum Operation {
     Revoke(LeaseRevokeRequest),
     #[prost(message, tag = "10")]
     Alarm(AlarmRequest),
-    /// Stores the remaining time of leases. After a takeover, each lease has its whole time again.
-    #[prost(bytes = "bytes", tag = "11")]
-    Checkpoint(Bytes),
+    #[prost(message, tag = "11")]
+    Checkpoint(LeaseCheckpoints),
     #[prost(message, tag = "1000")]
     EnableAuth(()),
     #[prost(message, tag = "1011")]

@@ -342,6 +342,7 @@ pub const CASES: &[Case] = &[
         bug: Bug::LargeTxnBeforeFormat,
         play: upgrades::a_large_transaction_waits_for_its_format,
     },
+    Case { bug: Bug::RepeatBeforeFormat, play: upgrades::a_repeated_change_waits_for_its_format },
     Case { bug: Bug::ChangeClusterId, play: upgrades::only_a_new_store_gets_an_id_of_its_own },
     Case { bug: Bug::ApplyOldVersion, play: users::no_call_is_judged_by_an_old_table },
     Case { bug: Bug::ReadWithOldTable, play: users::no_call_is_judged_by_an_old_table },

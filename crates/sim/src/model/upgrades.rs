@@ -1,7 +1,7 @@
-//! Directed cases for what format versions 8 to 11 change in the store of keys.
+//! Directed cases for what format versions 8 to 12 change in the store of keys.
 
 use paxosd_core::kv::users::{Credential, Edit};
-use paxosd_core::kv::{Author, Op, Put, Request, Store, Txn, TxnLimits, Writer};
+use paxosd_core::kv::{Author, Delete, KeyRange, Op, Put, Request, Store, Txn, TxnLimits, Writer};
 use paxosd_core::paxos::learner::{Input, Learner};
 use paxosd_core::paxos::message::{Accepted, ToLearner};
 use paxosd_core::types::{Batch, Command, FormatVersion, Operation, Sequence, Slot};
@@ -17,15 +17,29 @@ const STAMP_MS: u64 = 1_800_000_000_000;
 
 pub(super) fn a_large_transaction_waits_for_its_format() {
     let puts = (0..200).map(|number| Op::Put(Put::new(number.to_string(), "")));
-    let large = Request::LargeTxn(TxnLimits::new(200, 0), Txn::of(puts.collect()));
-    for request in [large.clone(), Request::Within(Vec::new(), Box::new(large))] {
+    assert_waits_for_format(
+        Request::LargeTxn(TxnLimits::new(200, 0), Txn::of(puts.collect())),
+        8,
+        200,
+    );
+}
+
+/// Asserts that `request` is refused before the format version `needed`, and then writes `count`
+/// keys.
+fn assert_waits_for_format(request: Request, needed: u32, count: usize) {
+    for request in [request.clone(), Request::Within(Vec::new(), Box::new(request))] {
         let keys = |format| {
             let write = Operation::Keys { request: request.to_bytes() };
             after([raise(format), Operation::Open, write]).log().map(|log| log.store().len())
         };
-        assert!(keys(7) == Some(0), "a learner applies what an older one refuses");
-        assert_eq!(keys(8), Some(200));
+        assert!(keys(needed - 1) == Some(0), "a learner applies what an older one refuses");
+        assert_eq!(keys(needed), Some(count));
     }
+}
+
+pub(super) fn a_repeated_change_waits_for_its_format() {
+    let delete = Op::Delete(Delete { keys: KeyRange::From("a".into()), returns_previous: false });
+    assert_waits_for_format(Request::Txn(Txn::of(vec![delete, Op::Put(Put::new("b", ""))])), 12, 1);
 }
 
 pub(super) fn a_transaction_with_extras_waits_for_its_format() {

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use paxosd_core::kv::{
-    Attach, Compare, Content, Delete, Grant, KeyRange, LeaseId, Op, Put, Range, Refusal, Relation,
-    Request, Sort, SortBy, Store, Target, Txn, Window,
+    Attach, Compare, Content, Delete, Grant, KeyRange, LeaseId, Op, Put, Range, Relation, Request,
+    Sort, SortBy, Store, Target, Txn, Window,
 };
 use paxosd_core::types::Revision;
 use rand_chacha::ChaCha8Rng;
@@ -41,7 +41,7 @@ impl Generator {
     pub fn request(&mut self, store: &Store) -> Request {
         loop {
             let request = self.any_request(store);
-            if request.check() != Err(Refusal::DuplicateKey) || is_noticed_by_etcd(&request) {
+            if !may_crash_etcd(&request) {
                 return request;
             }
         }
@@ -56,7 +56,11 @@ impl Generator {
             }
             2..=5 => Request::Grant(Grant { lease: self.lease(), ttl: 900 + self.below(100) }),
             6 | 7 => Request::Revoke(self.lease()),
-            8..=55 => Request::Txn(Txn::of(vec![self.plain_op(store)])),
+            8..=15 => {
+                let nested = (0..3).map(|_| Op::Txn(Txn::of(vec![self.plain_op(store)])));
+                Request::Txn(Txn::of(nested.collect()))
+            }
+            16..=55 => Request::Txn(Txn::of(vec![self.plain_op(store)])),
             _ => Request::Txn(self.txn(store, 2)),
         }
     }
@@ -160,15 +164,17 @@ impl Generator {
     }
 }
 
-/// Whether etcd notices that a key would be changed twice. It does not if the deleted keys have no
-/// end, and not always if the operations are in transactions next to each other.
-fn is_noticed_by_etcd(request: &Request) -> bool {
-    let Request::Txn(txn) = request else { return true };
-    txn.then.iter().chain(&txn.or_else).all(|op| match op {
-        Op::Range(_) | Op::Put(_) => true,
-        Op::Delete(Delete { keys, .. }) => matches!(keys, KeyRange::One(_)),
-        Op::Txn(_) => false,
-    })
+/// Whether a put may keep the value or the lease of a key that its transaction has deleted. etcd
+/// checks such a put against the state before the transaction, and then panics.
+fn may_crash_etcd(request: &Request) -> bool {
+    fn keeps_something(txn: &Txn) -> bool {
+        txn.then.iter().chain(&txn.or_else).any(|op| match op {
+            Op::Put(put) => put.value.is_none() || put.lease == Attach::Keep,
+            Op::Txn(nested) => keeps_something(nested),
+            Op::Range(_) | Op::Delete(_) => false,
+        })
+    }
+    matches!(request, Request::Txn(txn) if txn.may_change_key_twice() && keeps_something(txn))
 }
 
 /// Whether a request can have more than one error, so that it depends on the order of the checks

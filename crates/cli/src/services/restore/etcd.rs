@@ -252,7 +252,17 @@ impl DatabaseImport<'_> {
             let add = if is_current { Adoption::add } else { Adoption::add_past };
             add(&mut adoption, &key.key, key.head(), &key.value).map_err(refused)?;
         }
-        adoption.finish(quota).map_err(refused)
+        let store = adoption.finish(quota).map_err(refused)?;
+        self.check_history_fits_format(&store).map(|()| store)
+    }
+
+    /// Fails if `cluster.format_max` keeps the way back to a release that cannot read `store`.
+    pub(crate) fn check_history_fits_format(&self, store: &Store) -> Result<(), Failure> {
+        let what = "a revision that puts and deletes the same key";
+        match require_format(self.config, FormatVersion::REPEATED_CHANGES, what) {
+            Err(failure) if store.has_repeated_changes() => Err(failure),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     fn failure(&self, exit: Exit, reason: &dyn Display) -> Failure {

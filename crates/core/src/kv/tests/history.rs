@@ -269,3 +269,16 @@ fn a_skip_that_leaves_no_revisions_is_refused() {
     store.apply(&Request::Skip(revision(u64::MAX / 4))).unwrap();
     assert_eq!(Store::decode(store.to_bytes()).as_ref(), Ok(&store));
 }
+
+#[test]
+fn a_version_that_follows_a_deletion_in_its_revision_outlasts_the_compaction_of_that_deletion() {
+    let mut store = store(&[("a", "1")]);
+    let clear = Op::Delete(Delete { keys: all(), returns_previous: false });
+    write(&mut store, vec![clear, put_op("a", "2")]);
+    let compacted = put(&mut store, "b", "1");
+    let before = at(&store, compacted.get()).unwrap();
+    put(&mut store, "a", "3");
+    store.apply(&Request::Compact(compacted)).unwrap();
+    store.free(u64::MAX);
+    assert_eq!((before.len(), at(&store, compacted.get())), (2, Ok(before)));
+}

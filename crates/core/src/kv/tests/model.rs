@@ -36,7 +36,7 @@ impl Model {
                 let before = self.newest().clone();
                 let mut state = before.clone();
                 let answer = self.run(txn, &before, &mut state)?;
-                if state != before {
+                if has_written(&answer) {
                     self.states.push(state);
                 }
                 Ok(RequestResult::Txn(answer))
@@ -181,6 +181,15 @@ impl Model {
     }
 }
 
+fn has_written(result: &TxnResult) -> bool {
+    result.answers.iter().any(|answer| match answer {
+        OpResult::Range(_) => false,
+        OpResult::Put(_) => true,
+        OpResult::Delete(deleted) => deleted.count > 0,
+        OpResult::Txn(nested) => has_written(nested),
+    })
+}
+
 /// Returns the position of a revision's state in `Model::states`.
 fn state_index(revision: Revision) -> usize {
     usize::try_from(revision.get()).unwrap()
@@ -223,7 +232,13 @@ proptest! {
         let (mut store, mut model) = (Store::default(), Model::begin());
         for request in requests {
             let before = store.revision();
-            let answer = store.apply(&request);
+            let mut recorded = Vec::new();
+            let answer = store.apply_recording(&request, None, &mut recorded);
+            for changes in recorded {
+                let mut stored = store.entries_by_revision(changes.revision);
+                let (revision, entries) = stored.next().unwrap();
+                prop_assert_eq!(changes, store.changes(revision, entries));
+            }
             prop_assert_eq!(&answer, &model.apply(&request), "{:?}", request);
             prop_assert_eq!(store.revision().next(), model.next());
             if let (Ok(answer), Request::Txn(_)) = (answer, &request) {
@@ -243,7 +258,12 @@ proptest! {
         for event in events.unwrap().events {
             let at = usize::try_from(event.entry.modified().get()).unwrap() - from;
             let after = Some(event.entry.clone()).filter(|entry| !entry.is_deletion());
-            prop_assert_eq!(changes[at].insert(event.entry.key().as_bytes().to_vec(), after), None);
+            let before = changes[at].insert(event.entry.key().as_bytes().to_vec(), after.clone());
+            prop_assert!(before.is_none_or(|it| it.is_some() != after.is_some()), "{:?}", event);
+        }
+        // A key that one revision has created and deleted is in no state of the model.
+        for (changed, before) in changes.iter_mut().zip(&model.states[from - 1..]) {
+            changed.retain(|key, after| after.is_some() || before.contains_key(key));
         }
         prop_assert_eq!(changes, model.events(from));
         prop_assert_eq!(Store::decode(store.to_bytes()), Ok(store));
@@ -254,6 +274,9 @@ fn request() -> impl Strategy<Value = Request> {
     let lease = || (1..4_i64).prop_map(|it| LeaseId::new(it).unwrap());
     prop_oneof![
         30 => txn(2).prop_map(Request::Txn),
+        6 => prop::collection::vec(op(0), 2..5).prop_map(|ops| {
+            Request::Txn(Txn::of(ops.into_iter().map(|op| Op::Txn(Txn::of(vec![op]))).collect()))
+        }),
         1 => (0..20_u64).prop_map(|to| Request::Compact(revision(to))),
         2 => lease().prop_map(|lease| Request::Grant(Grant { lease, ttl: 9 })),
         1 => lease().prop_map(Request::Revoke),

@@ -124,10 +124,21 @@ fn operations_that_change_a_key_twice_are_refused_in_both_branches() {
         vec![put(), delete(one("a5"))],
         vec![delete(prefix()), put()],
         vec![put(), nested(vec![], vec![put()])],
-        vec![nested(vec![put()], vec![]), nested(vec![delete(all())], vec![])],
-        vec![nested(vec![put()], vec![delete(prefix())])],
+        vec![nested(vec![delete(prefix())], vec![]), nested(vec![put()], vec![])],
+        vec![nested(vec![put()], vec![]), delete(prefix())],
+        vec![put(), nested(vec![delete(prefix())], vec![])],
     ] {
         assert_eq!(check(ops.clone()), Err(Refusal::DuplicateKey), "{ops:?}");
+    }
+    for ops in [
+        vec![nested(vec![put()], vec![]), nested(vec![delete(all())], vec![])],
+        vec![nested(vec![put()], vec![]), nested(vec![delete(one("a5"))], vec![])],
+        vec![nested(vec![put()], vec![delete(prefix())])],
+        vec![delete(all()), put()],
+    ] {
+        assert_eq!(check(ops.clone()), Ok(()), "{ops:?}");
+        let before_format_12 = Request::Txn(Txn::of(ops)).check_changes_keys_once();
+        assert_eq!(before_format_12, Err(Refusal::DuplicateKey));
     }
     for ops in [
         vec![delete(prefix()), delete(all())],

@@ -57,6 +57,9 @@ impl StateMachine {
             Some(_) if !self.are_credentials_valid(pass) => {
                 Err(Outcome::KeysRefused(Refusal::NotAdmitted))
             }
+            Some(request) if let Err(refusal) = self.check_repeated_changes(request) => {
+                Err(Outcome::KeysRefused(refusal))
+            }
             Some(whole @ Request::WithExtras(extras, txn)) => whole
                 .check()
                 .map_err(Outcome::KeysRefused)
@@ -125,6 +128,13 @@ impl StateMachine {
             return true;
         };
         self.format >= needed || planted(Bug::RaiseBeforeFormat)
+    }
+
+    /// Refuses a transaction that may change a key twice, for as long as older binaries do.
+    fn check_repeated_changes(&self, request: &Request) -> Result<(), Refusal> {
+        let is_allowed =
+            self.format >= FormatVersion::REPEATED_CHANGES || planted(Bug::RepeatBeforeFormat);
+        if is_allowed { Ok(()) } else { request.check_changes_keys_once() }
     }
 
     /// Returns whether `pass`, the proof that a node has checked the caller's permissions, is still

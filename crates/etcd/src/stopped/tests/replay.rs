@@ -6,6 +6,7 @@ use paxosd_core::kv::{Grant, LeaseId, Request};
 
 use super::*;
 use crate::messages::{AlarmMember, CompactionRequest, Compare, CompareResult};
+use crate::stopped::request::{LeaseCheckpoint, LeaseCheckpoints};
 
 #[test]
 fn each_write_that_changes_a_key_takes_one_revision() {
@@ -16,7 +17,7 @@ fn each_write_that_changes_a_key_takes_one_revision() {
         Operation::Delete(delete("b", "\0")),
         Operation::Delete(delete("missing", "")),
         Operation::Authenticate(Bytes::new()),
-        Operation::Checkpoint(Bytes::new()),
+        checkpoint(7, 30),
         Operation::Range(Bytes::new()),
         alarm(AlarmAction::Get, AlarmType::NoSpace, 0),
         Operation::Put(PutRequest {
@@ -218,13 +219,40 @@ fn the_alarm_corrupt_is_refused_unless_it_was_cleared_before_any_other_request()
 }
 
 #[test]
-fn an_unknown_request_and_a_key_that_changes_twice_are_refused() {
+fn an_unknown_request_is_refused() {
     let mut member = Member::new("3.5.0");
-    let mut unknown = member.clone();
-    unknown.entry(0, &b"\x62\x00"[..]);
-    assert_eq!(unknown.inexact(), Inexact::Unknown);
-    member.run([txn(vec![put_op(put("b")), delete_op(delete("a", "\0"))])]);
-    assert_eq!(member.inexact(), Inexact::KeyChangedTwice);
+    member.entry(0, &b"\x62\x00"[..]);
+    assert_eq!(member.inexact(), Inexact::Unknown);
+}
+
+#[test]
+fn a_key_can_be_put_and_deleted_in_one_revision() {
+    let mut member = Member::new("3.5.0");
+    member.put("a x");
+    member.run([
+        txn(vec![nested_op(vec![put_op(put("a"))]), nested_op(vec![delete_op(delete("a", ""))])]),
+        txn(vec![delete_op(delete("b", "\0")), put_op(put("x")), put_op(put("y"))]),
+    ]);
+    assert_eq!((&*member.keys(), member.store().revision().get()), ("x y", 5));
+    assert!(member.store().has_repeated_changes());
+}
+
+#[test]
+fn a_lease_goes_on_with_the_time_of_its_last_checkpoint() {
+    let grant = |id| Operation::Grant(LeaseGrantRequest { ID: id, TTL: 900 });
+    let mut member = Member::new("3.6.0");
+    member.run([1, 2, 3, 4].map(grant));
+    member.run([checkpoint(1, 600), checkpoint(1, 300), checkpoint(2, 300), checkpoint(3, 300)]);
+    // The second lease is renewed, and the id of the third is used again.
+    member.run([checkpoint(2, 0), Operation::Revoke(LeaseRevokeRequest { ID: 3 }), grant(3)]);
+    let store = member.store();
+    let times: Vec<_> =
+        store.leases().filter_map(|id| store.lease(id)).map(|it| (it.ttl, it.left)).collect();
+    assert_eq!(times, [(900, 301), (900, 900), (900, 900), (900, 900)]);
+}
+
+fn checkpoint(id: i64, remaining_ttl: i64) -> Operation {
+    Operation::Checkpoint(LeaseCheckpoints { leases: vec![LeaseCheckpoint { id, remaining_ttl }] })
 }
 
 fn compact(revision: i64) -> Operation {

@@ -102,6 +102,7 @@ impl StoppedEtcd {
         let mut saved = Saved::open(file).map_err(|error| import.damage_failure(&error))?;
         let mut store = import.read_keys(&mut saved, true, UNLIMITED_QUOTA, warn)?;
         let users = tail.replay(&mut store).map_err(|error| refusal(paths, &error))?;
+        import.check_history_fits_format(&store)?;
         if tail.request_bytes_max() > config.limits.request_bytes {
             for entry in store.all_versions() {
                 import.check_entry_fits_request(entry.key().as_bytes(), entry.value())?;
