@@ -103,13 +103,27 @@ impl EtcdCall {
 }
 
 /// Returns whether the caller accepts a stale result, which it does if every operation of the
-/// transaction is a `serializable` read.
+/// transaction is a `serializable` read. As in etcd, a nested transaction is not such a read.
 fn has_only_serializable_reads(request: &TxnRequest) -> bool {
-    let accepts_stale = |op: &RequestOp| match op {
-        RequestOp { request_range: Some(range), .. } => range.serializable,
-        RequestOp { request_txn: Some(txn), .. } => has_only_serializable_reads(txn),
-        RequestOp { .. } => false,
-    };
+    let accepts_stale =
+        |op: &RequestOp| op.request_range.as_ref().is_some_and(|it| it.serializable);
     let mut ops = request.success.iter().chain(&request.failure);
     !request.success.is_empty() && ops.all(accepts_stale)
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_etcd::messages::RangeRequest;
+
+    use super::*;
+
+    #[test]
+    fn a_nested_read_is_linearizable_even_if_it_asks_for_less() {
+        let txn = |op| TxnRequest { success: vec![op], ..TxnRequest::default() };
+        let range = RangeRequest { serializable: true, ..RangeRequest::default() };
+        let plain = txn(RequestOp { request_range: Some(range), ..RequestOp::default() });
+        assert!(has_only_serializable_reads(&plain));
+        let nested = txn(RequestOp { request_txn: Some(plain), ..RequestOp::default() });
+        assert!(!has_only_serializable_reads(&nested));
+    }
 }
