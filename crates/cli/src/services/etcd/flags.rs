@@ -1,12 +1,9 @@
 //! Reads etcd's flags from the command line, from `ETCD_*` variables, or from `--config-file`.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::path::{PathBuf, absolute};
 
 use paxosd_config::{Env, Url, variable};
-use paxosd_node::access::NamedFile;
-use serde_yaml::Value;
 
 use super::bitnami::PASSWORD_VARIABLES;
 use super::table::{Flag, Handling};
@@ -15,13 +12,13 @@ use crate::output::exit::Failure;
 
 /// The flags that select an action instead of a setting. They apply even with `--config-file`, and
 /// cannot be set by an `ETCD_*` variable.
-const ACTION_FLAGS: [&str; 3] = ["version", "print-config", "check"];
+pub(super) const ACTION_FLAGS: [&str; 3] = ["version", "print-config", "check"];
 
 /// The flags that were given, by name. A flag with an empty value is treated as absent.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Flags {
     /// The value of each flag, by the flag's name without dashes in front.
-    values: BTreeMap<&'static str, String>,
+    pub(super) values: BTreeMap<&'static str, String>,
     /// Warnings about the translation. They are logged when the machine starts.
     pub(super) warnings: Vec<String>,
 }
@@ -169,62 +166,8 @@ impl Flags {
         Ok(())
     }
 
-    /// Reads the flags from `file`. As in etcd, the file replaces all flags and variables.
-    fn replace_by_config_file(&mut self, file: &str) -> Result<(), Failure> {
-        let text = NamedFile::new("--config-file", file, None).text().map_err(usage_error)?;
-        let document = serde_yaml::from_str(&text);
-        let others = mem::take(&mut self.values);
-        self.read_section(
-            None,
-            document.map_err(|error| usage_error(format!("{file}: {error}")))?,
-        )?;
-        for Flag { name, handling, .. } in Flag::all() {
-            let Some(value) = others.get(name).filter(|it| !it.is_empty()) else { continue };
-            if ACTION_FLAGS.contains(&name) || self.text(name) == Some(value) {
-                self.values.insert(name, value.clone());
-            } else if matches!(handling, Handling::RestrictsAccess | Handling::Refused(_)) {
-                return Err(usage_error(format!("--{name} has no effect beside --config-file"))
-                    .hint("move it into the file, or remove the flag or its variable"));
-            } else {
-                self.add_warning(format!("--{name} is ignored: only --config-file counts"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads one mapping of the file. `prefix` is `None` for the top level. For a section, it is
-    /// the text that turns the section's keys into flag names.
-    fn read_section(&mut self, prefix: Option<&str>, section: Value) -> Result<(), Failure> {
-        let refusal = |why: String| usage_error(format!("--config-file: {why}"));
-        let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
-        for (key, value) in section.map_err(|error| refusal(error.to_string()))?.unwrap_or_default()
-        {
-            let name = format!("{}{key}", prefix.unwrap_or_default());
-            let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
-            match (&*key, flag, yaml_to_flag_value(&value)) {
-                ("client-transport-security" | "discovery-config", ..) => {
-                    self.read_section(Some(""), value)?;
-                }
-                ("peer-transport-security", ..) => self.read_section(Some("peer-"), value)?,
-                (.., Some(text)) if text.is_empty() => {}
-                (_, Some(flag), Some(text)) => {
-                    if self.set(flag, &text)?.is_some_and(|before| before != text) {
-                        return Err(refusal(format!("`{key}` has two values")));
-                    }
-                }
-                (_, None, _) if prefix.is_none() => {
-                    self.add_warning(format!(
-                        "`{key}` of the file is ignored: it stands for no flag"
-                    ));
-                }
-                _ => return Err(refusal(format!("paxosd does not take this `{key}`"))),
-            }
-        }
-        Ok(())
-    }
-
     /// Sets `flag`, and returns its previous value. A boolean is normalised to `true` or `false`.
-    fn set(&mut self, flag: Flag, value: &str) -> Result<Option<String>, Failure> {
+    pub(super) fn set(&mut self, flag: Flag, value: &str) -> Result<Option<String>, Failure> {
         let value = match &*value.to_ascii_lowercase() {
             _ if !flag.is_boolean => value,
             "true" | "t" | "1" | "yes" | "on" => "true",
@@ -249,21 +192,4 @@ fn parse_go_integer(text: &str) -> Option<i128> {
         let digits = digits.strip_prefix(prefix).filter(|rest| !rest.is_empty())?;
         Some(i128::from_str_radix(&format!("{sign}{digits}"), radix).ok())
     })?
-}
-
-/// Converts a YAML value to the text that the flag would have on the command line. Returns `None`
-/// for a mapping or a tagged value.
-fn yaml_to_flag_value(value: &Value) -> Option<String> {
-    Some(match value {
-        Value::Null => String::new(),
-        Value::Bool(flag) => flag.to_string(),
-        // Helm writes a large integer as `8.589934592e+09`, which Rust prints without a fraction.
-        Value::Number(number) if number.is_f64() => number.as_f64()?.to_string(),
-        Value::Number(number) => number.to_string(),
-        Value::String(text) => text.clone(),
-        Value::Sequence(items) => {
-            items.iter().map(yaml_to_flag_value).collect::<Option<Vec<_>>>()?.join(",")
-        }
-        Value::Mapping(_) | Value::Tagged(_) => return None,
-    })
 }

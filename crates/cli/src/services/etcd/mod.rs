@@ -16,6 +16,7 @@
 
 mod auto_tls;
 mod bitnami;
+mod config_file;
 mod container;
 mod directory;
 mod facts;

@@ -119,6 +119,31 @@ client-transport-security: {cert-file: /c, key-file: /k, trusted-ca-file: /a, au
 }
 
 #[test]
+fn a_key_that_etcd_ignores_gets_a_warning_and_counts_only_if_it_restricts_access() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |text: &str| {
+        fs::write(&file, text).unwrap();
+        translated(&format!("--config-file {}", file.path().display()))
+    };
+    for (text, key) in [
+        ("client-crl-file: /crl", "client-crl-file"),
+        ("version: true", "version"),
+        ("peer-transport-security: {crl-file: /crl}", "crl-file"),
+        ("client-transport-security: {ca: /a}", "ca"),
+    ] {
+        let warning = format!("`{key}` of the file is ignored: etcd ignores it too");
+        assert_eq!(read(text).unwrap().1, warning);
+    }
+    let tls = "listen-client-urls: https://[::1]:1\ntrusted-ca-file: /a
+client-transport-security: {cert-file: /c, key-file: /k}";
+    let (config, warnings) = read(tls).unwrap();
+    assert_eq!(config.callers.ca_file, "/a");
+    assert!(warnings.starts_with("etcd ignores `trusted-ca-file` in this place"), "{warnings}");
+    let unenforced = read("client-transport-security: {allowed-hostname: [a]}").unwrap_err();
+    assert!(unenforced.message.contains("cannot enforce `allowed-hostname`"));
+}
+
+#[test]
 fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     let root = tempfile::tempdir().unwrap();
     let start = |dir, more: &str| {
