@@ -124,7 +124,7 @@ client:
   in_flight_bytes_max: 268435456 # bytes of requests without an answer yet; more get status 429
   responses_kept: 1000          # how many of the newest values /get-responses shows
   requests_kept: 10000          # how many finished requests /requests/{id} finds in memory
-  # etcd_version: 3.6.4         # the version that etcd's API reports, for programs that check it
+  # etcd_version: 3.7.5         # the version that etcd's API reports, for programs that check it
 
 # The files in which acceptors store their votes, and learners the delivered values.
 journal:

@@ -22,7 +22,9 @@ pub(crate) fn answer(store: &mut Store, path: &str, body: &Value) -> Value {
 }
 
 fn apply(store: &mut Store, path: &str, body: &Value) -> Result<Value, Error> {
-    let header = |store: &Store| Member { cluster_id: 1, member_id: 1 }.header(1, store.revision());
+    let header = |store: &Store| {
+        Member { cluster_id: 1, member_id: 1, leader_id: 1 }.header(1, store.revision())
+    };
     Ok(match path {
         "/v3/kv/range" => {
             let range = Range::try_from(read::<RangeRequest>(body))?;

@@ -154,6 +154,21 @@ impl Config {
         self.machines.iter().find(|machine| machine.name == name)
     }
 
+    /// The machine that a person means by `name`, which may also be its name in etcd's API.
+    #[must_use]
+    pub fn machine_or_member(&self, name: &str) -> Option<&MachineConfig> {
+        let is_member = |machine: &&MachineConfig| machine.member_name.as_deref() == Some(name);
+        self.machine(name).or_else(|| self.machines.iter().find(is_member))
+    }
+
+    /// The node with `role` on the same machine as `node`, if the configuration lists machines.
+    #[must_use]
+    pub fn node_on_machine_of(&self, node: NodeId, role: Role) -> Option<NodeId> {
+        let mut machines = self.nodes.chunks(ROLES.len()).take(self.machines.len());
+        let nodes = machines.find(|nodes| nodes.iter().any(|it| it.id == node))?;
+        nodes.iter().find(|it| it.role == role).map(|it| it.id)
+    }
+
     /// The machine that runs the node with this name, if the configuration lists machines.
     #[must_use]
     pub fn machine_of(&self, node: &str) -> Option<&MachineConfig> {

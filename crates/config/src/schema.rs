@@ -313,7 +313,7 @@ section! {
 }
 
 /// The version of etcd whose API paxosd implements.
-const DEFAULT_ETCD_VERSION: &str = "3.6.4";
+const DEFAULT_ETCD_VERSION: &str = "3.7.5";
 
 /// Keeps the default version out of a serialized file, because older binaries reject the setting.
 fn is_default_etcd_version(version: &str) -> bool {

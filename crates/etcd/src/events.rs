@@ -470,7 +470,8 @@ mod tests {
     }
 
     fn head() -> WatchResponse {
-        let header = Member { cluster_id: 1, member_id: 2 }.header(1, Revision::new(300));
+        let header =
+            Member { cluster_id: 1, member_id: 2, leader_id: 3 }.header(1, Revision::new(300));
         WatchResponse { header, watch_id: 3, ..WatchResponse::default() }
     }
 

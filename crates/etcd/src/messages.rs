@@ -16,7 +16,9 @@ use super::schema::{enumerations, messages};
 
 messages! {
     /// The header of every response: the responding server, and the store's revision at that time.
-    ResponseHeader { 1 cluster_id: u64, 2 member_id: u64, 3 revision: i64, 4 raft_term: u64 }
+    ResponseHeader {
+        1 cluster_id: u64, 2 member_id: u64, 3 revision: i64, 4 raft_term: u64, 5 leader_id: u64
+    }
 
     /// A key with one of its versions.
     KeyValue {

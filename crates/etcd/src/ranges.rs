@@ -249,7 +249,8 @@ mod tests {
             has_more: bool,
             count in 0..300_u64,
         ) {
-            let header = Member { cluster_id: 7, member_id: 9 }.header(1, Revision::new(5));
+            let member = Member { cluster_id: 7, member_id: 9, leader_id: 8 };
+            let header = member.header(1, Revision::new(5));
             let bytes = entries.iter().map(|entry| part_bytes(entry, with_values)).sum();
             let extent = Extent { revision: Revision::new(5), count, has_more, bytes };
             let parts = entries.chunks(2).map(|it| part(it, with_values).concat().into());

@@ -17,15 +17,17 @@ pub struct Member {
     pub cluster_id: u64,
     /// The id of the server.
     pub member_id: u64,
+    /// The id of the server that this one takes for the leader, or 0 if it knows none.
+    pub leader_id: u64,
 }
 
 impl Member {
     /// Builds the header of a response that reflects all changes through `revision`.
     #[must_use]
     pub fn header(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
-        let Self { cluster_id, member_id } = self;
+        let Self { cluster_id, member_id, leader_id } = self;
         let revision = to_i64(revision.get());
-        Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term, leader_id })
     }
 }
 

@@ -171,9 +171,8 @@ impl Shared {
     /// Returns the member id, in etcd's API, of the machine that runs the client node `client`.
     #[must_use]
     pub fn member_id(&self, client: NodeId) -> u64 {
-        let listed = self
-            .member_table()
-            .and_then(|member_table| Some(member_table.table().of_node(client)?.id.0));
+        let member_table = self.member_table.borrow();
+        let listed = member_table.as_ref().and_then(|it| Some(it.table().of_node(client)?.id.0));
         listed.unwrap_or(client.get().into())
     }
 

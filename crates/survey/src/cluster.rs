@@ -114,6 +114,18 @@ pub struct Machine {
     pub name: String,
     /// The names of the machine's nodes, in this order: proposer, acceptor, learner, client node.
     pub nodes: [String; 4],
+    /// The machine's name in etcd's API, if that differs from `name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member_name: Option<String>,
+}
+
+impl Machine {
+    /// Finds the machine that a person means by `name`, which may also be its name in etcd's API.
+    #[must_use]
+    pub fn find<'m>(machines: &'m [Self], name: &str) -> Option<&'m Self> {
+        let by_name = machines.iter().find(|machine| machine.name == name);
+        by_name.or_else(|| machines.iter().find(|it| it.member_name.as_deref() == Some(name)))
+    }
 }
 
 /// The leader.

@@ -56,7 +56,7 @@ mod tests {
         let node = &mut plan.nodes[0];
         (node.role, node.api) = (Role::Client, node.ask_at.clone());
         let nodes = [(); 4].map(|()| node.name.clone());
-        plan.machines = vec![Machine { name: "machine1".to_owned(), nodes }];
+        plan.machines = vec![Machine { name: "machine1".to_owned(), nodes, member_name: None }];
         assert!(unreachable_api_port(&client(), &plan).await.is_none());
     }
 }

@@ -147,7 +147,8 @@ impl Plan {
 
 impl From<&MachineConfig> for Machine {
     fn from(machine: &MachineConfig) -> Self {
-        Self { name: machine.name.clone(), nodes: machine.node_names() }
+        let member_name = machine.member_name.clone().filter(|name| *name != machine.name);
+        Self { name: machine.name.clone(), nodes: machine.node_names(), member_name }
     }
 }
 

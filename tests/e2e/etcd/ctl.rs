@@ -164,7 +164,7 @@ fn etcdctl_shows_the_cluster() {
     assert_eq!(told.matches(" is healthy").count(), members.lines().count(), "{told}");
     let status = etcdctl.run(&["endpoint", "status", "--write-out", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
-    assert_eq!(status[0]["Status"]["version"], "3.6.4", "{status}");
+    assert_eq!(status[0]["Status"]["version"], "3.7.5", "{status}");
     for size in ["dbSize", "dbSizeInUse"] {
         assert!(status[0]["Status"][size].as_u64() > Some(0), "{status}");
     }

@@ -48,7 +48,7 @@ fn a_refused_call_counts_with_the_status_that_it_has_in_json() {
 #[test]
 fn the_version_is_one_that_kubeadm_accepts_unless_the_file_names_another() {
     for (named, server, of_cluster) in
-        [(None, "3.6.4", "3.6.0"), (Some("3.5.17"), "3.5.17", "3.5.0")]
+        [(None, "3.7.5", "3.7.0"), (Some("3.5.17"), "3.5.17", "3.5.0")]
     {
         let mut cluster = Cluster::prepare(|config| {
             if let Some(named) = named {

@@ -38,6 +38,15 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
     let status =
         Http::default().to(last.port).post("/v3/maintenance/status", &json!({})).unwrap().json;
     assert_eq!(status["header"]["member_id"], group.listed(last)["ID"]);
+    let at = "--config m1.etcd/from-flags.yaml";
+    group.site.ok(&format!("members lead c {at}"));
+    assert!(group.site.ok(&format!("status {at}")).contains("\nc (machine3) "));
+    group.site.wait("the header names the new leader", || {
+        let (http, first) = (Http::default(), group.members[0].port);
+        let reply = http.to(first).post("/v3/cluster/member/list", &json!({})).unwrap().json;
+        reply["header"]["leader_id"] == status["header"]["member_id"]
+    });
+    group.site.ok(&format!("members lead --unpin {at}"));
     group.refuses("add", &json!({ "peerURLs": [url] }), "Peer URLs already exists");
     let moved =
         json!({ "ID": group.listed(last)["ID"], "peerURLs": [url.replace("http", "https")] });

@@ -200,7 +200,7 @@ impl MembersService {
     /// Returns the proposer with this name or id, or the proposer of the machine with this name.
     fn find_proposer(&self, name: &str) -> Result<NodeId, Problem> {
         let of_machine =
-            self.shared.config().machine(name).map(|machine| machine.node_name(Role::Proposer));
+            self.shared.config().machine_or_member(name).map(|it| it.node_name(Role::Proposer));
         let mut known: BTreeSet<NodeId> =
             self.shared.peers.known().with_role(Role::Proposer).map(|peer| peer.id).collect();
         known.insert(self.shared.me.id);
@@ -231,8 +231,8 @@ impl MembersService {
         }
         Err(Problem::forbidden("Changes of the cluster are switched off over HTTP").hint(
             "run `paxosd members` on the machine or in the container of a running node, as a user \
-             who can read its files; or send an administrator's token or the node key; \
-             api.admin_calls: true lets anybody do this",
+             who can read its files, and with its --config in place of --url; or send an \
+             administrator's token or the node key; api.admin_calls: true lets anybody do this",
         ))
     }
 

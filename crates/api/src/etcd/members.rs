@@ -146,12 +146,10 @@ impl EtcdCall {
     /// Returns the member id of the machine whose proposer leads. In a cluster without machines,
     /// this is the proposer's own id, which is not in the member list.
     pub(super) fn leader_member_id(&self) -> Option<u64> {
-        let leader = self.service.shared.leader_node()?;
-        Some(
-            self.service
-                .shared
-                .member_id(self.node_on_machine_of(leader, Role::Client).unwrap_or(leader)),
-        )
+        let shared = &self.service.shared;
+        let leader = shared.leader_node()?;
+        let client = shared.config().node_on_machine_of(leader, Role::Client);
+        Some(shared.member_id(client.unwrap_or(leader)))
     }
 
     /// Handles `MoveLeader`: asks the leader to hand over, and waits until this node sees the new
@@ -171,7 +169,7 @@ impl EtcdCall {
         let refused = |text| Error::new(Code::FailedPrecondition, text);
         let leader = shared.leader_node().and_then(|leader| config.node(leader));
         let leader = leader.ok_or_else(|| Error::unavailable(NO_LEADER_ERROR_TEXT))?;
-        if self.node_on_machine_of(leader.id, Role::Client) != Some(shared.me.id) {
+        if config.node_on_machine_of(leader.id, Role::Client) != Some(shared.me.id) {
             return Err(refused("etcdserver: not leader"));
         }
         let target =
@@ -180,8 +178,8 @@ impl EtcdCall {
                 machine.votes_in(member_table.epoch()).then(|| machine.client())
             });
         let target =
-            target.filter(|node| self.node_on_machine_of(*node, Role::Client) == Some(*node));
-        let successor = target.and_then(|node| self.node_on_machine_of(node, Role::Proposer));
+            target.filter(|node| config.node_on_machine_of(*node, Role::Client) == Some(*node));
+        let successor = target.and_then(|node| config.node_on_machine_of(node, Role::Proposer));
         let successor = successor.ok_or_else(|| refused("etcdserver: bad leader transferee"))?;
         Origin::name_object(Some(shared.name_of(successor)));
         self.appoint(leader.id, successor).await?;
@@ -226,12 +224,5 @@ impl EtcdCall {
             }
         });
         timeout(CLUSTER_ID_TIMEOUT, learned).await.ok();
-    }
-
-    /// Returns the node with `role` on the same machine as `node`.
-    fn node_on_machine_of(&self, node: NodeId, role: Role) -> Option<NodeId> {
-        let config = self.service.shared.config();
-        let machine = config.machine_of(&config.node(node)?.name)?;
-        Some(config.named(&machine.node_name(role))?.id)
     }
 }

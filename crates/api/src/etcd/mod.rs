@@ -430,10 +430,11 @@ impl EtcdCall {
         self.header_ids().header(self.service.shared.terms.borrow().at(revision), revision)
     }
 
-    /// Returns the cluster id and member id for response headers.
+    /// Returns the ids of the cluster, of this member and of the leader, for response headers.
     fn header_ids(&self) -> Member {
         let cluster_id = self.service.cluster_id.get().copied().unwrap_or(0);
-        Member { cluster_id, member_id: self.service.member_id }
+        let leader_id = self.leader_member_id().unwrap_or(0);
+        Member { cluster_id, member_id: self.service.member_id, leader_id }
     }
 
     /// Returns how long a call waits for the cluster: the setting `client.timeout_ms`.

@@ -243,7 +243,7 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
                 "paxos" => "other".to_owned(),
                 "false" => "true".to_owned(),
                 "true" => "false".to_owned(),
-                "3.6.4" => "3.5.17".to_owned(),
+                "3.7.5" => "3.5.17".to_owned(),
                 "[]" => "[https://app.example.com]".to_owned(),
                 "info" => "warn".to_owned(),
                 "text" => "json".to_owned(),

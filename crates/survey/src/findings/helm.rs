@@ -107,7 +107,8 @@ mod tests {
             });
         }
         let names = ["proposer1", "acceptor1", "learner1", "client1"].map(str::to_owned);
-        let machines = vec![Machine { name: "store-1".to_owned(), nodes: names }];
+        let machines =
+            vec![Machine { name: "store-1".to_owned(), nodes: names, member_name: None }];
         let view = ClusterView {
             plan: &Plan { machines, ..plan() },
             nodes: &nodes,

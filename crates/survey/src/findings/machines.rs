@@ -77,7 +77,7 @@ impl ClusterView<'_> {
     /// Returns the advice to replace a machine, with `etcdctl` if the cluster was started with
     /// etcd's flags.
     pub(super) fn replace_advice(&self, machine: &Machine) -> String {
-        let Machine { name, nodes: [.., client] } = machine;
+        let Machine { name, nodes: [.., client], .. } = machine;
         let id = self
             .table_entry(machine)
             .map(|it| it.id.clone())

@@ -623,7 +623,8 @@ fn the_store_and_the_disks_are_named_from_80_percent_on() {
 #[test]
 fn a_machine_that_is_down_is_named_once_and_other_nodes_still_count() {
     let nodes = ["proposer2", "acceptor2", "learner2", "client2"];
-    let machine = Machine { name: "machine2".to_owned(), nodes: nodes.map(str::to_owned) };
+    let machine =
+        Machine { name: "machine2".to_owned(), nodes: nodes.map(str::to_owned), member_name: None };
     let plan = Plan { machines: vec![machine], ..plan() };
     let found = |down: &[&str]| found_with(&plan, &without(down), &BTreeMap::new());
     let kinds = |down: &[&str]| found(down).into_iter().map(|it| it.kind).collect::<Vec<_>>();
@@ -645,7 +646,10 @@ fn a_machine_with_an_older_version_is_named_in_place_of_its_nodes() {
         let version = if old.contains(&node.target.name) { "0.3.0" } else { "0.4.0" };
         node.result.as_mut().unwrap().measured.version = Some(version.to_owned());
     }
-    let plan = Plan { machines: vec![Machine { name: "m2".to_owned(), nodes: old }], ..plan() };
+    let plan = Plan {
+        machines: vec![Machine { name: "m2".to_owned(), nodes: old, member_name: None }],
+        ..plan()
+    };
     let text = "m2 still runs an older version of paxosd than the other nodes.";
     let found = found_with(&plan, &nodes, &BTreeMap::new());
     assert_says(&found[0], Kind::VersionsDiffer, text, "This is normal");
@@ -866,6 +870,7 @@ fn steady_packet_loss_names_the_pair_or_the_machine_that_its_links_share() {
 fn found_on_machines(nodes: &[QueriedNode]) -> Vec<Finding> {
     let machine = |number| Machine {
         name: format!("m{number}"),
+        member_name: None,
         nodes: ["proposer", "acceptor", "learner", "client"].map(|role| format!("{role}{number}")),
     };
     let plan = Plan { machines: vec![machine(1), machine(2)], ..plan() };

@@ -145,7 +145,7 @@ fn compare(compare: &Compare) -> Value {
 pub fn without_details(mut answer: Value) -> Value {
     match &mut answer {
         Value::Object(fields) => {
-            for name in ["cluster_id", "member_id", "raft_term"] {
+            for name in ["cluster_id", "member_id", "raft_term", "leader_id"] {
                 fields.remove(name);
             }
             for value in fields.values_mut() {

@@ -7,6 +7,7 @@ use paxosd_client::ErrorKind;
 use paxosd_client::internal::{Call, Effect};
 use paxosd_config::Env;
 use paxosd_core::types::Role;
+use paxosd_survey::cluster::Machine;
 use paxosd_survey::files::{FileReport, ScrubReport};
 use tokio::time::{Instant, sleep};
 
@@ -70,7 +71,7 @@ fn selected_nodes<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node
     let machines = nodes.machines();
     let mut selected = Vec::new();
     for name in names {
-        if let Some(machine) = machines.iter().find(|machine| machine.name == *name) {
+        if let Some(machine) = Machine::find(&machines, name) {
             selected.extend(&machine.nodes);
             continue;
         }

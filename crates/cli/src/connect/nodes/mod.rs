@@ -183,8 +183,10 @@ impl Nodes {
 
     /// Returns the node with this name or id, or all nodes of the machine with this name.
     pub(crate) fn by_node_or_machine_name(&self, name: &str) -> Result<Vec<&Node>, Failure> {
-        let machine = self.machines().into_iter().find(|machine| machine.name == name);
-        let Some(machine) = machine else { return Ok(vec![self.by_name_or_id(name)?]) };
+        let machines = self.machines();
+        let Some(machine) = Machine::find(&machines, name) else {
+            return Ok(vec![self.by_name_or_id(name)?]);
+        };
         Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
     }
 

@@ -26,8 +26,12 @@ pub(crate) fn format_machine_table(
     for machine in &cluster.machines {
         let nodes = nodes_of(cluster, machine);
         let with_role = |role| nodes.iter().copied().find(|node| node.role == role);
+        let name = match &machine.member_name {
+            Some(member) => format!("{member} ({})", machine.name),
+            None => machine.name.clone(),
+        };
         table.add_row([
-            printable(&machine.name).into_owned().into(),
+            printable(&name).into_owned().into(),
             api_address_cell(with_role(Role::Client)),
             machine_state_cell(&nodes),
             Cell::number(with_role(Role::Learner).and_then(|learner| learner.slot)),

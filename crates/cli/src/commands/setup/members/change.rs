@@ -88,7 +88,7 @@ pub(super) fn expand_machines(
 /// machine. A `machineN` that is no longer listed is assumed to have the default names, unless a
 /// listed machine uses them.
 pub(super) fn acceptor_and_learner_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
-    if let Some(machine) = machines.iter().find(|machine| machine.name == name) {
+    if let Some(machine) = Machine::find(machines, name) {
         let [_, acceptor, learner, _] = &machine.nodes;
         return Some([acceptor.clone(), learner.clone()]);
     }
@@ -251,6 +251,7 @@ mod tests {
         let machine = |name: &str, nodes: [&str; 4]| Machine {
             name: name.to_owned(),
             nodes: nodes.map(str::to_owned),
+            member_name: None,
         };
         let machines =
             [machine("m1", ["p1", "a1", "l1", "c1"]), machine("m4", ["p4", "a4", "l4", "c4"])];
@@ -296,7 +297,7 @@ mod tests {
     #[test]
     fn a_machine_that_has_left_the_file_never_means_the_nodes_of_a_listed_one() {
         let nodes = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
-        let machines = [Machine { name: "west".to_owned(), nodes }];
+        let machines = [Machine { name: "west".to_owned(), nodes, member_name: None }];
         assert_eq!(
             acceptor_and_learner_of("machine3", &machines).unwrap(),
             ["acceptor3", "learner3"]
