@@ -41,11 +41,13 @@ impl ClusterView<'_> {
         };
         let text = format!("The controller {text} the edit of the ConfigMap.");
         let advice = report.reason.clone();
-        let is_refusal = |finding: &&mut Finding| finding.kind == Kind::ConfigRefused.word();
-        match found.confirmed.iter_mut().find(is_refusal) {
-            Some(refused) if self.explains_refusal(report) => {
-                refused.text = format!("{} {text}", refused.text);
-                refused.advice = advice;
+        let is_refusal = |finding: &Finding| finding.kind == Kind::ConfigRefused.word();
+        match found.confirmed.iter().position(is_refusal) {
+            // The refusal then carries the report, so it must precede the other warnings too.
+            Some(at) if self.explains_refusal(report) => {
+                let refused = found.confirmed.remove(at);
+                let text = format!("{} {text}", refused.text);
+                found.confirmed.insert(0, Finding { text, advice, ..refused });
             }
             Some(_) | None => found.confirmed.push(finding(kind, &[], text, advice)),
         }

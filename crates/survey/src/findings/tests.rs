@@ -514,6 +514,12 @@ fn a_refusal_is_reported_once_and_not_for_a_node_that_the_controller_removes() {
     }
     assert_eq!(found(&with_controller(refusing("other words"), "client1", "waiting", 0)).len(), 2);
 
+    let beside_a_dead_node =
+        with(refusing("other words"), "proposer3", |node| node.result = Err(QueryFailure::Down));
+    let mut findings = found(&with_controller(beside_a_dead_node, "client1", "rejected", 0));
+    findings.sort_by_key(Finding::order);
+    assert_eq!((findings.len(), &*findings[0].advice), (2, "Line 7 is the reason."));
+
     let removed = with(refusing("not listed"), "proposer1", |leader| {
         leader.result.as_mut().unwrap().state.listed = Some((1..=9).collect());
     });
