@@ -41,6 +41,7 @@ start() {
     expect client1-external
     # The script waits for a report on its file, but that report may still say "in progress".
     reaches applied
+    soon 'manager: paxosd-controller' kubectl get configmap paxos-controller -n paxos -o yaml --show-managed-fields
 }
 
 run_the_script_with_a_stale_file() {
@@ -117,8 +118,10 @@ undo_the_removal() {
 apply_an_old_file() {
     edit "$(without learner1 learner2)" "$(line learner4 14)" "$(line learner5 15)"
     reaches applied
-    output=$(why)
+    # A pipeline runs this check at once.
+    output=$(paxosd_in client2 why 2>&1) || fail "$output"
     lacks 'learner[12]'
+    soon 'All is well' why
     earlier_file=$(report '{.data.file}')
     kubectl apply -f k8s/base/01-configmap.yaml
     reaches rejected 'return to the last accepted file'

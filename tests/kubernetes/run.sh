@@ -193,7 +193,7 @@ mapfile -t pages < <(cd -- "$root" && pages | grep -vxE 'docs/operate/(helm|cont
     sed -i 's/^resources:$/&\n  - acceptor4.yaml/' k8s/overlays/minikube/kustomization.yaml
     shown './deploy-paxos-k8s.sh --without learner2'
     expect 'learner1-data keeps its 5Gi'
-    expect 'deployment.apps/acceptor4 restarted'
+    expect $'  restart: acceptor4\n'
     soon '{"timestamp"' kubectl logs -n paxos deploy/acceptor4
     all_well
     remove_everything
