@@ -37,9 +37,11 @@ impl Flags {
     /// Reads the flags from `file`. As in etcd, the file replaces all flags and variables.
     pub(super) fn replace_by_config_file(&mut self, file: &str) -> Result<(), Failure> {
         let text = NamedFile::new("--config-file", file, None).text().map_err(usage_error)?;
-        let document = serde_yaml::from_str(&text);
+        let invalid = |error: serde_yaml::Error| usage_error(format!("{file}: {error}"));
+        let mut document: Value = serde_yaml::from_str(&text).map_err(invalid)?;
+        document.apply_merge().map_err(invalid)?;
         let others = mem::take(&mut self.values);
-        self.read_section("", document.map_err(|error| usage_error(format!("{file}: {error}")))?)?;
+        self.read_section("", document)?;
         for Flag { name, handling, .. } in Flag::all() {
             let Some(value) = others.get(name).filter(|it| !it.is_empty()) else { continue };
             if ACTION_FLAGS.contains(&name) || self.text(name) == Some(value) {
@@ -60,8 +62,12 @@ impl Flags {
         for (key, value) in
             entries.map_err(|error| refusal(&error.to_string()))?.unwrap_or_default()
         {
+            // etcd matches keys regardless of their case.
+            let key = key.to_ascii_lowercase();
             if [CLIENT_TLS, PEER_TLS, DISCOVERY].contains(&&*key) {
                 self.read_section(&key, value)?;
+            } else if section == DISCOVERY && key == "client" {
+                self.read_section(DISCOVERY, value)?;
             } else {
                 self.read_key(section, &key, &value)?;
             }
@@ -76,7 +82,15 @@ impl Flags {
         if text.as_deref() == Some("") {
             return Ok(());
         }
-        let name = if section == PEER_TLS { format!("peer-{key}") } else { key.to_owned() };
+        // `apply_merge` leaves the merge key of a mapping that has itself been merged.
+        if key == "<<" {
+            return Err(refusal("write out the mapping that has a `<<` and is itself merged"));
+        }
+        let name = match section {
+            PEER_TLS => format!("peer-{key}"),
+            DISCOVERY => format!("discovery-{}", key.trim_start_matches("discovery-")),
+            _ => key.to_owned(),
+        };
         let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
         let is_read = is_read_by_etcd(section, key);
         let counts = |flag: &Flag| is_read || flag.handling == Handling::RestrictsAccess;

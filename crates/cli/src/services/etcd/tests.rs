@@ -144,6 +144,28 @@ client-transport-security: {cert-file: /c, key-file: /k}";
 }
 
 #[test]
+fn no_protection_is_lost_that_etcd_finds_in_the_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |text: &str| {
+        fs::write(&file, format!("listen-client-urls: https://[::1]:1\n{text}")).unwrap();
+        translated(&format!("--config-file {}", file.path().display()))
+    };
+    let tls = "client-transport-security: {cert-file: /c, key-file: /k";
+    for text in [
+        format!("x: &ca {{trusted-ca-file: /a}}\n{tls}, <<: *ca}}"),
+        format!("{tls}, Trusted-CA-File: /a}}"),
+    ] {
+        assert_eq!(read(&text).unwrap().0.callers.ca_file, "/a", "{text}");
+    }
+    let twice = format!("x: &ca {{trusted-ca-file: /a}}\ny: &more {{<<: *ca}}\n{tls}, <<: *more}}");
+    assert!(read(&twice).map_or(true, |(config, _)| config.callers.ca_file == "/a"));
+    for discovery in ["{token: a}", "{client: {endpoints: [http://d:1]}}"] {
+        let refusal = read(&format!("{tls}}}\ndiscovery-config: {discovery}")).unwrap_err();
+        assert!(refusal.message.contains("does not take --discovery-"), "{refusal}");
+    }
+}
+
+#[test]
 fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     let root = tempfile::tempdir().unwrap();
     let start = |dir, more: &str| {
