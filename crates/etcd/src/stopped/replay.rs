@@ -54,6 +54,9 @@ pub struct Tail {
     ahead: Ahead,
     /// Set if the database is ahead of the log. Confirmed entries may then follow in other logs.
     lagging_log: Option<Shortfall>,
+    /// Whether leases go on with the remaining times of their checkpoints. Set this only if etcd
+    /// makes checkpoints. Otherwise a renewal has not cleared the checkpoint of an earlier run.
+    pub uses_lease_checkpoints: bool,
 }
 
 /// The state of a replay in progress.
@@ -96,7 +99,15 @@ impl Tail {
         };
         // etcd begins to count the changes of users at 1.
         database.users.revision = database.users.revision.max(1);
-        Self { entries, database, minor_version, alone_after, ahead, lagging_log }
+        Self {
+            entries,
+            database,
+            minor_version,
+            alone_after,
+            ahead,
+            lagging_log,
+            uses_lease_checkpoints: false,
+        }
     }
 
     /// Returns the size of the largest request, in bytes.
@@ -140,7 +151,9 @@ impl Tail {
             return Err(StoppedError::CorruptAlarm { member_id: *member_id });
         }
         // A renewal has cleared the checkpoint with a remaining time of 0.
-        for (id, remaining) in replay.remaining_ttls {
+        for (id, remaining) in
+            replay.remaining_ttls.into_iter().filter(|_| self.uses_lease_checkpoints)
+        {
             if let (Some(lease), Ok(seconds @ 1..)) = (LeaseId::new(id), u64::try_from(remaining)) {
                 replay.store.shorten_imported_lease(lease, seconds);
             }

@@ -245,10 +245,14 @@ fn a_lease_goes_on_with_the_time_of_its_last_checkpoint() {
     member.run([checkpoint(1, 600), checkpoint(1, 300), checkpoint(2, 300), checkpoint(3, 300)]);
     // The second lease is renewed, and the id of the third is used again.
     member.run([checkpoint(2, 0), Operation::Revoke(LeaseRevokeRequest { ID: 3 }), grant(3)]);
-    let store = member.store();
-    let times: Vec<_> =
-        store.leases().filter_map(|id| store.lease(id)).map(|it| (it.ttl, it.left)).collect();
-    assert_eq!(times, [(900, 301), (900, 900), (900, 900), (900, 900)]);
+    for (uses_checkpoints, left) in [(true, 301), (false, 900)] {
+        let (mut tail, mut store) = (member.read().tail, empty_store(Revision::FIRST.get()));
+        tail.uses_lease_checkpoints = uses_checkpoints;
+        tail.replay(&mut store).unwrap();
+        let leases = store.leases().filter_map(|id| store.lease(id));
+        let times: Vec<_> = leases.map(|it| (it.ttl, it.left)).collect();
+        assert_eq!(times, [(900, left), (900, 900), (900, 900), (900, 900)]);
+    }
 }
 
 fn checkpoint(id: i64, remaining_ttl: i64) -> Operation {

@@ -64,6 +64,14 @@ impl StoppedEtcd {
         &self.content.log
     }
 
+    /// Makes the replay use etcd's lease checkpoints, if `flags` turn them on.
+    pub(super) fn with_lease_checkpoints_of(mut self, flags: &Flags) -> Self {
+        let gates = flags.comma_separated_values("feature-gates");
+        self.content.tail.uses_lease_checkpoints =
+            flags.is_on("enable-lease-checkpoint") || gates.contains(&"LeaseCheckpoint=true");
+        self
+    }
+
     /// Fails if the takeover would drop keys of the v2 API, although `flags` do not ask for that.
     pub(super) fn check_v2_keys(&self, flags: &Flags) -> Result<(), Failure> {
         let may_drop =

@@ -64,7 +64,8 @@ impl<'a> Takeover<'a> {
             return self.finish(decision, progress.member_id, flags);
         }
         self.check_writable(flags)?;
-        let etcd = Arc::new(StoppedEtcd::open(self.dir.path(), self.folders.wal_dir.as_deref())?);
+        let etcd = StoppedEtcd::open(self.dir.path(), self.folders.wal_dir.as_deref())?;
+        let etcd = Arc::new(etcd.with_lease_checkpoints_of(flags));
         let decision = self.take_part(etcd.clone(), progress, flags)?;
         // `etcd` holds the locks until the files have been moved.
         self.finish(&decision, etcd.log().member_id, flags)
