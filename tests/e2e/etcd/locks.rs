@@ -149,8 +149,16 @@ fn an_observer_sees_every_value_of_every_leader_in_order() {
     delete("boss/b");
     delete("boss/a");
     put("boss/c", "last");
+    put("boss/d", "after the last");
+    let key = base64("boss/c");
+    let steps = [
+        json!({ "request_put": { "key": key } }),
+        json!({ "request_delete_range": { "key": key } }),
+    ];
+    let nested = steps.map(|step| json!({ "request_txn": { "success": [step] } }));
+    ask(&client, "/v3/kv/txn", &json!({ "success": nested }));
     cluster.resume("client2");
-    for value in ["second", "third", "waits", "leads", "waits longer", "last"] {
+    for value in ["second", "third", "waits", "leads", "waits longer", "last", "after the last"] {
         assert_eq!(told.next().unwrap(), base64(value), "{value}");
     }
 }

@@ -233,11 +233,13 @@ impl EtcdCall {
             // While the election has a leader, only changes of the leader's own key matter.
             let is_relevant =
                 |entry: &&Entry| leader.as_ref().is_none_or(|leader| leader.key() == entry.key());
-            let Some(change) = changes.iter().map(|it| &it.entry).find(is_relevant) else {
+            let Some(change) = changes.iter().map(|it| &it.entry).rfind(is_relevant) else {
                 continue;
             };
             let at = change.modified();
-            let first = if leader.is_some() && !change.is_deletion() {
+            // A key that this revision has deleted and put again is at the back of the queue.
+            let is_update = !change.is_deletion() && change.head().created < at;
+            let first = if leader.is_some() && is_update {
                 Some(change.clone())
             } else {
                 self.read_first_entry(Range { at: Some(at), ..oldest_key_range(name) }).await?.0

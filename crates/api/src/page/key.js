@@ -72,7 +72,9 @@ export function show() {
     versions.show();
 }
 
-function onChange(key, { changes: [change] }) {
+function onChange(key, { changes }) {
+    // One revision may both put and delete the key.
+    const change = changes.at(-1);
     key.version = change.type === "put" ? change : null;
     key.versions.add(change);
     gathering ||= setTimeout(() => {

@@ -209,6 +209,8 @@ mod tests {
 
     use super::*;
     use crate::kv::{KeyRange, Op, Put, Range, Refusal, Request, Txn};
+    use crate::paxos::state_machine::StateMachine;
+    use crate::types::{FormatVersion, LogLimits};
 
     fn head(created: u64, modified: u64, version: u64, lease: i64) -> Head {
         let [created, modified] = [created, modified].map(Revision::new);
@@ -246,6 +248,18 @@ mod tests {
         store.apply(&Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "4"))]))).unwrap();
         store.apply(&Request::Revoke(lease())).unwrap();
         assert_eq!(heads(&store), [head(2, 91, 10, 0)]);
+    }
+
+    #[test]
+    fn an_import_with_a_put_and_a_deletion_in_one_revision_has_the_format_for_that() {
+        let mut adoption = adoption();
+        adoption.add_past(b"a", head(90, 90, 1, 0), b"1").unwrap();
+        adoption.add_past(b"a", head(0, 90, 0, 0), b"").unwrap();
+        let store = adoption.finish(NamedQuota::default()).unwrap();
+        assert_eq!((store.len(), store.all_versions().count()), (0, 2));
+        let limits = LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 };
+        let state = StateMachine::with_keys(limits, store);
+        assert_eq!(state.format(), FormatVersion::REPEATED_CHANGES);
     }
 
     #[test]

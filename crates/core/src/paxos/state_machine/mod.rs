@@ -228,7 +228,9 @@ impl StateMachine {
     pub(crate) fn with_keys(limits: LogLimits, mut store: Store) -> Self {
         store.mark_imported_through(store.revision());
         let keys_hash = store.digest();
-        let format = if store.users().is_used() {
+        let format = if store.has_repeated_changes() {
+            FormatVersion::REPEATED_CHANGES
+        } else if store.users().is_used() {
             FormatVersion::USERS
         } else if store.has_own_id() {
             FormatVersion::OWN_IDS
