@@ -113,6 +113,15 @@ impl MachineConfig {
         format!("{role}{}", self.number())
     }
 
+    /// The machine's name in etcd's API, if that differs from its own name, and cannot be mistaken
+    /// for the name or the id of a node.
+    #[must_use]
+    pub fn alias(&self) -> Option<&str> {
+        let alias = self.member_name.as_deref().filter(|alias| *alias != self.name)?;
+        let letters = alias.trim_end_matches(char::is_numeric);
+        (!letters.is_empty() && letters.parse::<Role>().is_err()).then_some(alias)
+    }
+
     /// The names of the machine's four nodes.
     #[must_use]
     pub fn node_names(&self) -> [String; 4] {
@@ -157,7 +166,7 @@ impl Config {
     /// The machine that a person means by `name`, which may also be its name in etcd's API.
     #[must_use]
     pub fn machine_or_member(&self, name: &str) -> Option<&MachineConfig> {
-        let is_member = |machine: &&MachineConfig| machine.member_name.as_deref() == Some(name);
+        let is_member = |machine: &&MachineConfig| machine.alias() == Some(name);
         self.machine(name).or_else(|| self.machines.iter().find(is_member))
     }
 
@@ -306,6 +315,14 @@ mod tests {
         let text = format!("machines:\n{}", lines.collect::<Vec<_>>().concat());
         let env = Env::from([("PAXOSD__LOG__LEVEL".to_owned(), "warn".to_owned())]);
         Config::parse("c.yaml".to_owned(), text, &env).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn the_name_of_a_member_finds_its_machine_unless_it_may_mean_a_node() {
+        for (member, is_found) in [("m5", true), ("learner1", false), ("7", false)] {
+            let config = parse(&[&format!("name: a, host: h, number: 1, member_name: '{member}'")]);
+            assert_eq!(config.unwrap().machine_or_member(member).is_some(), is_found, "{member}");
+        }
     }
 
     #[test]

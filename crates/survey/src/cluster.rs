@@ -114,7 +114,7 @@ pub struct Machine {
     pub name: String,
     /// The names of the machine's nodes, in this order: proposer, acceptor, learner, client node.
     pub nodes: [String; 4],
-    /// The machine's name in etcd's API, if that differs from `name`.
+    /// The machine's name in etcd's API, if commands accept that besides `name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_name: Option<String>,
 }

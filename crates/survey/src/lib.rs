@@ -147,7 +147,7 @@ impl Plan {
 
 impl From<&MachineConfig> for Machine {
     fn from(machine: &MachineConfig) -> Self {
-        let member_name = machine.member_name.clone().filter(|name| *name != machine.name);
+        let member_name = machine.alias().map(str::to_owned);
         Self { name: machine.name.clone(), nodes: machine.node_names(), member_name }
     }
 }

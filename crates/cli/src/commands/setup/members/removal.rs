@@ -118,8 +118,8 @@ pub(super) fn warn_if_certificates_stay_valid(
     before: &MembersResponse,
     machines: &[Machine],
 ) {
-    let is_listed = |name: &&String| machines.iter().any(|machine| machine.name == **name);
-    let listed: Vec<&str> = names.iter().filter(is_listed).map(String::as_str).collect();
+    let listed = names.iter().filter_map(|name| Machine::find(machines, name));
+    let listed: Vec<&str> = listed.map(|machine| machine.name.as_str()).collect();
     if before.has_node_certificates && before.machines.is_none() && !listed.is_empty() {
         output::print_to_stderr(&format!(
             "warning: the other machines accept the certificate of {0} as long as their \
