@@ -334,6 +334,12 @@ YAML
     [[ $status -eq 4 && $output == *'are being deleted'* ]]
 }
 
+@test "the plan names the nodes that would get empty volumes" {
+    deploy
+    rm "$STANDIN"/stored/PersistentVolumeClaim.learner*
+    refused 0 'give empty volumes to learner1 learner2,' --dry-run
+}
+
 @test "the cleanup and the monitor name a volume claim that is being deleted" {
     deploy
     printf 'learner1-data\n' >"$STANDIN/deleted_claims"
