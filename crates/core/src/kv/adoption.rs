@@ -209,8 +209,6 @@ mod tests {
 
     use super::*;
     use crate::kv::{KeyRange, Op, Put, Range, Refusal, Request, Txn};
-    use crate::paxos::state_machine::StateMachine;
-    use crate::types::{FormatVersion, LogLimits};
 
     fn head(created: u64, modified: u64, version: u64, lease: i64) -> Head {
         let [created, modified] = [created, modified].map(Revision::new);
@@ -251,15 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn an_import_with_a_put_and_a_deletion_in_one_revision_has_the_format_for_that() {
+    fn a_put_and_a_deletion_in_one_revision_are_both_imported() {
         let mut adoption = adoption();
         adoption.add_past(b"a", head(90, 90, 1, 0), b"1").unwrap();
         adoption.add_past(b"a", head(0, 90, 0, 0), b"").unwrap();
         let store = adoption.finish(NamedQuota::default()).unwrap();
         assert_eq!((store.len(), store.all_versions().count()), (0, 2));
-        let limits = LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 };
-        let state = StateMachine::with_keys(limits, store);
-        assert_eq!(state.format(), FormatVersion::REPEATED_CHANGES);
+        assert!(store.has_repeated_changes());
     }
 
     #[test]

@@ -5,7 +5,8 @@ use proptest::prelude::*;
 
 use super::{Delivery, Outcome, StateMachine, UnreadableSlot};
 use crate::kv::{
-    Delete, Extras, KeyRange, LeaseId, Op, Put, Receipt, Refusal, Request, RequestResult, Tick, Txn,
+    Delete, Extras, KeyRange, LeaseId, Op, Put, Receipt, Refusal, Request, RequestResult, Store,
+    Tick, Txn,
 };
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
@@ -15,6 +16,14 @@ use crate::types::{
 };
 
 // Revisions.
+
+#[test]
+fn an_import_that_changes_a_key_twice_in_one_revision_begins_in_the_format_for_that() {
+    let mut store = Store::default();
+    let clear = Op::Delete(Delete { keys: KeyRange::From("a".into()), returns_previous: false });
+    store.apply(&Request::Txn(Txn::of(vec![Op::Put(Put::new("a", "")), clear]))).unwrap();
+    assert_eq!(StateMachine::with_keys(LIMITS, store).format(), FormatVersion::REPEATED_CHANGES);
+}
 
 #[test]
 fn the_revision_is_raised_only_when_every_learner_knows_the_request() {
